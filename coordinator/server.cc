@@ -8,6 +8,7 @@
 #include "common/base/host_port.h"
 #include "common/base/logging.h"
 #include "common/base/notify_ready.h"
+#include "common/base/quantities.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/io/disk_watch.h"
@@ -51,11 +52,15 @@ void WarnOfSmallDisk(const RunConfig& config, const Layout& layout) {
   const DiskNeed need = DiskNeedOf(config, layout, workers, rounds);
   if (free >= need.full + config.keep.free_space) return;
   DILOCO_LOG(WARNING) << absl::StrFormat(
-      "%s has %.3g GB free. With %d workers the run needs at least %.3g GB, "
-      "and %.3g GB to keep all its history: %s",
-      dir, free / 1e9, workers, need.least / 1e9, need.full / 1e9,
-      free < need.least ? "it will stall, so use a larger disk"
-                        : "old files will be deleted early");
+      "%s has %s free. With %d workers the run needs at least %s, and %s to "
+      "keep all its history: %s",
+      dir, FormatBytes(free), workers,
+      FormatBytes(std::min(need.least, need.full + config.keep.free_space)),
+      FormatBytes(need.full + config.keep.free_space),
+      free < need.least
+          ? "it may have to wait for room, so use a larger disk or raise "
+            "keep.every"
+          : "recent snapshots will be deleted early");
 }
 
 absl::StatusOr<std::unique_ptr<AccessControl>> OpenAccess(

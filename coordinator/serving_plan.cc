@@ -5,6 +5,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
 #include "common/base/host_port.h"
+#include "common/base/quantities.h"
 #include "common/base/status_macros.h"
 #include "common/config/expand.h"
 #include "common/io/file_system.h"
@@ -42,9 +43,9 @@ absl::Status CheckCacheDisk(const RunConfig& config) {
   const std::string& dir = config.state.dir;
   // The message leaves out the free bytes, so that it stays the same.
   if (fs->FreeBytes(dir).value_or(UINT64_MAX) < config.keep.free_space) {
-    return absl::ResourceExhaustedError(absl::StrFormat(
-        "%s has less free space than the %.1f MB of keep.free_space", dir,
-        static_cast<double>(config.keep.free_space) / 1e6));
+    return absl::ResourceExhaustedError(
+        absl::StrFormat("%s has less free space than the %s of keep.free_space",
+                        dir, FormatBytes(config.keep.free_space)));
   }
   // A standby writes only what the leader commits, which may be nothing for
   // hours.

@@ -97,8 +97,6 @@ class FileSystem {
                             const std::string& path) {
     return absl::UnimplementedError(path + ": cannot be linked to " + target);
   }
-  // Whether a hard link would keep the file's space in use after its removal.
-  virtual bool HasOtherNames(const std::string& /*path*/) { return false; }
   // Names (not paths) of the entries, sorted, without "." and "..".
   virtual absl::StatusOr<std::vector<std::string>> List(
       const std::string& path) = 0;

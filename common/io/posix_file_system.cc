@@ -463,12 +463,6 @@ class PosixFileSystem : public FileSystem {
     return absl::OkStatus();
   }
 
-  bool HasOtherNames(const std::string& path) override {
-    const DiskCall call(path);
-    struct stat status;
-    return stat(path.c_str(), &status) == 0 && status.st_nlink > 1;
-  }
-
   absl::StatusOr<uint64_t> FreeBytes(const std::string& path) override {
     const DiskCall call(path);
     struct statvfs space;

@@ -44,6 +44,7 @@
 #include "coordinator/export/description.h"
 #include "coordinator/export/loss_text.h"
 #include "coordinator/export/write_export.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/remote/manifest.h"
 #include "coordinator/versions/version_facts.h"
 #include "nlohmann/json.hpp"
@@ -106,6 +107,23 @@ struct Wanted {
   std::optional<ModelName> version;
 };
 
+// With `downloads`, the version's files are first copied beside the output.
+absl::Status CheckRoomForExport(const v1::ExportDescription& description,
+                                const Wanted& wanted, bool downloads,
+                                const std::string& state_dir) {
+  uint64_t bytes = 0;
+  for (const v1::FragmentFiles& fragment : description.fragments()) {
+    for (const v1::FileRef& file : fragment.files()) {
+      if (downloads) bytes += file.bytes();
+      // The values are summed in a file of the snapshot's size.
+      if (file.kind() == v1::FILE_KIND_IMAGE)
+        bytes += file.bytes() + file.bytes() / 4 * BytesOf(wanted.type);
+    }
+  }
+  FileSystem* const fs = FileSystem::Posix();
+  return CheckRoomToWrite(fs, wanted.out, bytes, RoomOfRun(fs, state_dir));
+}
+
 // One attempt: NOT_FOUND when a file went meanwhile.
 absl::StatusOr<v1::ExportDescription> ExportFromCoordinator(
     const Invocation& invocation, const Wanted& wanted,
@@ -113,6 +131,8 @@ absl::StatusOr<v1::ExportDescription> ExportFromCoordinator(
   AdminClient client(invocation.coordinator);
   ASSIGN_OR_RETURN(v1::ExportDescription description,
                    client.DescribeExport(wanted.version));
+  RETURN_IF_ERROR(CheckRoomForExport(description, wanted, /*downloads=*/true,
+                                     description.state_dir()));
   Fetcher fetcher(invocation.coordinator, scratch);
   const std::atomic<bool> never{false};
   RETURN_IF_ERROR(WriteExport(
@@ -166,6 +186,9 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
                    SourceOf(fs, dir, journal, versions, wanted.version,
                             journal.state.newest.version, Instant()));
   const v1::ExportDescription description = MakeExportDescription(run, source);
+  const bool in_store = from->bucket() != nullptr;
+  RETURN_IF_ERROR(CheckRoomForExport(description, wanted, in_store,
+                                     in_store ? loaded.config.state.dir : dir));
   RETURN_IF_ERROR(fs->CreateDirs(scratch));
   const std::atomic<bool> never{false};
   const absl::Status written = WriteExport(

@@ -20,6 +20,7 @@
 #include "coordinator/history/history_file.h"
 #include "coordinator/history/round_joiner.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/run_room.h"
 
 namespace diloco {
 namespace {
@@ -243,6 +244,9 @@ absl::Status ExportHistory(const Invocation& invocation,
   if (invocation.Has("csv")) return PrintHistoryCsv(archive, timed);
   const std::string dir = invocation.Get("tensorboard");
   const std::string path = EventFilePath(dir, archive);
+  // The events take less room than the records from which they are made.
+  RETURN_IF_ERROR(CheckRoomToWrite(fs, dir, archive.journal().good_bytes,
+                                   RoomOfRun(archive)));
   RETURN_IF_ERROR(fs->CreateDirs(dir));
   RETURN_IF_ERROR(WriteHistoryEvents(archive, timed, path));
   std::printf("wrote %s\n", Printable(path).c_str());

@@ -16,6 +16,7 @@
 #include "coordinator/cli/run_source.h"
 #include "coordinator/history/history_file.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/run_room.h"
 
 namespace diloco {
 namespace {
@@ -113,6 +114,8 @@ absl::Status OpenAndFollow(const std::string& path,
   FileSystem* const fs = FileSystem::Posix();
   FollowedRun run{path};
   RETURN_IF_ERROR(Refresh(run));
+  RETURN_IF_ERROR(CheckRoomToWrite(
+      fs, log_dir, run.archive->journal().good_bytes, RoomOfRun(*run.archive)));
   RETURN_IF_ERROR(fs->CreateDirs(log_dir));
   const auto lock = fs->Lock(JoinPath(log_dir, ".follow.lock"));
   RETURN_IF_ERROR(WithContext(lock.status(), "cannot follow into " + log_dir));

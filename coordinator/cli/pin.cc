@@ -45,9 +45,8 @@ CommandSpec PinCommand() {
   command.positional = {"VERSION"};
   command.flags = {{"reason", "TEXT", "note to record in the journal"}};
   command.details =
-      "Neither retention, prune nor a full disk deletes a pinned version. A "
-      "pin\n"
-      "is refused if the disk could not hold it and let the run continue.\n";
+      "Neither retention nor prune deletes a pinned version. A pin is refused\n"
+      "if the disk could not hold it and let the run continue.\n";
   command.details += kModelNameHelp;
   command.example =
       "  dilococtl pin round:120 --reason \"before the new data\"\n";
@@ -61,7 +60,7 @@ CommandSpec UnpinCommand() {
   command.summary = "remove a pin, or accept the loss of kept versions";
   command.positional = {"[VERSION]"};
   command.flags = {
-      {"lost", "", "stop reporting kept versions that are missing or deleted"}};
+      {"lost", "", "stop reporting kept versions that are missing"}};
   command.details =
       "The version is then deleted, unless the run keeps it for another "
       "reason.\n";

@@ -1,18 +1,22 @@
-// `dilococtl prune`: deletes old versions from a store, even a full one.
+// `dilococtl prune`: deletes old versions from a disk or a store, even a full
+// one.
 #include <algorithm>
 #include <cstdio>
+#include <memory>
 #include <set>
 #include <string>
 #include <vector>
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/offline/prune_disk.h"
 #include "coordinator/remote/retention.h"
 #include "coordinator/remote/sweeper.h"
 #include "coordinator/store/journal_summary.h"
@@ -91,15 +95,47 @@ absl::StatusOr<uint64_t> DeleteUnretained(Bucket& bucket, const State& state,
   return deleted;
 }
 
+// A local run has no objects to count.
+void PrintPruned(const Invocation& invocation, const PrunedVersions& versions,
+                 uint64_t objects) {
+  const bool dry = invocation.Has("dry-run");
+  if (invocation.json) {
+    std::printf("%s\n", JsonLine({{"deleted_objects", objects},
+                                  {"dry_run", dry},
+                                  {"deleted_versions", versions.deleted},
+                                  {"kept_versions", versions.kept}})
+                            .c_str());
+    return;
+  }
+  std::printf("%s versions: %s\nkept versions: %s\n",
+              dry ? "would delete" : "deleted",
+              VersionRanges(versions.deleted).c_str(),
+              VersionRanges(versions.kept).c_str());
+  if (dry) return;
+  if (objects > 0) absl::PrintF("deleted %d objects\n", objects);
+  std::puts(
+      "lower keep.last or raise keep.every if the space would fill again");
+}
+
 absl::Status RunPrune(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const Cadence every, CadenceToSpare(invocation));
   ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
                                                       RunSource::kObjects));
+  const bool dry = invocation.Has("dry-run");
+  if (source->bucket() == nullptr) {
+    ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
+                     RunArchive::Read(FileSystem::Posix(), source->dir()));
+    const std::vector<KeptModel> models =
+        ModelsToSpare(archive->state(), every, archive->versions());
+    ASSIGN_OR_RETURN(const PrunedVersions pruned,
+                     PruneDisk(*archive, models, dry));
+    PrintPruned(invocation, pruned, /*objects=*/0);
+    return absl::OkStatus();
+  }
   if (source->store() == nullptr) {
     return absl::FailedPreconditionError(
         invocation.positional[0] +
-        " is no run in a store; a local run deletes old versions itself when "
-        "its disk is full");
+        " is a backup of a run in a store, which cannot be pruned");
   }
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(FileSystem::Posix(), source->dir()));
@@ -118,7 +154,6 @@ absl::Status RunPrune(const Invocation& invocation) {
   std::vector<uint64_t> spared, doomed;
   for (const ModelVersion& model : whole)
     (IsWhole(model, left) ? spared : doomed).push_back(model.version);
-  const bool dry = invocation.Has("dry-run");
   uint64_t deleted = 0;
   if (!dry) {
     Bucket& bucket = *source->store()->bucket;
@@ -136,22 +171,7 @@ absl::Status RunPrune(const Invocation& invocation) {
              "these versions as lost; run dilococtl unpin --lost";
     }
   }
-  if (invocation.json) {
-    std::printf("%s\n", JsonLine({{"deleted_objects", deleted},
-                                  {"dry_run", dry},
-                                  {"deleted_versions", doomed},
-                                  {"kept_versions", spared}})
-                            .c_str());
-    return absl::OkStatus();
-  }
-  std::printf("%s versions: %s\nkept versions: %s\n",
-              dry ? "would delete" : "deleted", VersionRanges(doomed).c_str(),
-              VersionRanges(spared).c_str());
-  if (dry) return absl::OkStatus();
-  std::printf(
-      "deleted %llu objects; lower keep.last or raise keep.every if the "
-      "bucket would fill again\n",
-      static_cast<unsigned long long>(deleted));
+  PrintPruned(invocation, {doomed, spared}, deleted);
   return absl::OkStatus();
 }
 
@@ -160,7 +180,7 @@ absl::Status RunPrune(const Invocation& invocation) {
 CommandSpec PruneCommand() {
   CommandSpec command;
   command.name = "prune";
-  command.summary = "free room in a store by deleting old versions";
+  command.summary = "free room by deleting old versions";
   command.positional = {"[DIR]"};
   command.flags = {{"keep-every", "N",
                     "spare every Nth version, or with \"N rounds\" every Nth "
@@ -170,10 +190,11 @@ CommandSpec PruneCommand() {
       "Permanently deletes old versions. It spares the newest, those of\n"
       "--keep-every (0 spares none), the pinned ones, the best, the last "
       "before\n"
-      "the decay, and those that a guard may name. Accepted updates stay.\n"
+      "the decay, and those that a guard may name. A new keep.every applies\n"
+      "only to new versions, and this command applies it to the old ones.\n"
       "\n"
-      "It works on a full bucket, with or without a running coordinator. The\n"
-      "run continues once the store has room.\n";
+      "It works on a full disk or bucket, with or without a running\n"
+      "coordinator. The run continues once it has room.\n";
   command.details += kRunSourceHelp;
   command.example =
       "  dilococtl prune run.yaml --keep-every \"500 rounds\" --dry-run\n";

@@ -25,6 +25,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/versions/whole_models.h"
 
 namespace diloco {
@@ -165,6 +166,8 @@ absl::Status RunRefold(const Invocation& invocation) {
                    ModelLayout(config.model, config.sync.fragments));
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, config.state.dir));
+  RETURN_IF_ERROR(CheckRoomToWrite(fs, out, layout.elements * sizeof(float),
+                                   RoomOfRun(*archive)));
   const std::set<std::string> without =
       absl::StrSplit(invocation.Get("without"), ',');
   ASSIGN_OR_RETURN(const Refolded refolded,

@@ -9,35 +9,44 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_report.h"
 #include "coordinator/history/history_file.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/web/page.h"
 
 namespace diloco {
 namespace {
 
-absl::StatusOr<std::string> FetchReportData(const Invocation& invocation) {
+struct FetchedReport {
+  std::string json;
+  std::string state_dir;
+};
+
+absl::StatusOr<FetchedReport> FetchReportData(const Invocation& invocation) {
   if (!invocation.Has("state")) {
     ASSIGN_OR_RETURN(
         const v1::ReportResponse response,
         AdminClient(invocation.coordinator).Call(&v1::Admin::Stub::GetReport));
-    return response.json();
+    return FetchedReport{response.json(), response.state_dir()};
   }
   FileSystem* const fs = FileSystem::Posix();
   const std::string dir = invocation.Get("state");
   SavedHistory saved = LoadHistory(fs, dir);
   RETURN_IF_ERROR(
       CatchUpWithJournal(fs, dir, saved.history, [] { return true; }));
-  return ReportData(saved, nullptr);
+  return FetchedReport{ReportData(saved, nullptr), dir};
 }
 
 absl::Status WriteHtmlReport(const Invocation& invocation) {
   if (invocation.json) {
     return absl::InvalidArgumentError("choose one of --html and --json");
   }
-  ASSIGN_OR_RETURN(const std::string data, FetchReportData(invocation));
+  ASSIGN_OR_RETURN(const FetchedReport data, FetchReportData(invocation));
+  FileSystem* const fs = FileSystem::Posix();
   const std::string path = invocation.Get("html");
+  const std::string page = ReportPage(data.json);
   RETURN_IF_ERROR(
-      WithContext(WriteFileAtomic(FileSystem::Posix(), path, ReportPage(data)),
-                  "cannot write the report"));
+      CheckRoomToWrite(fs, path, page.size(), RoomOfRun(fs, data.state_dir)));
+  RETURN_IF_ERROR(
+      WithContext(WriteFileAtomic(fs, path, page), "cannot write the report"));
   std::printf("wrote %s\n", Printable(path).c_str());
   return absl::OkStatus();
 }

@@ -418,13 +418,15 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                                &config->keep.in_rounds),
              .doc = "Also keep the model of every Nth round; 0 disables it. A "
                     "plain number counts the versions of each fragment, so 50 "
-                    "keeps versions 200, 400 and so on of 4 fragments. "
+                    "keeps versions 200, 400 and so on of 4 fragments. A "
+                    "change applies to new models only. "
                     "Default: [a rule](defaults.md).",
              .change = local});
   table.Add({.path = "keep.free_space",
              .value = Bytes(&config->keep.free_space),
-             .doc = "Disk space to leave free. Below it, old snapshots are "
-                    "deleted; if that is not enough, the run waits.",
+             .doc =
+                 "Disk space to leave free. Below it, all recent snapshots "
+                 "but two are deleted; if that is not enough, the run waits.",
              .change = local});
   AddExportFields(table, &config->exports, base);
   RunConfig::Guard* guard = &config->guard;

@@ -52,20 +52,24 @@ DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
              : (recent / every + 1) * snapshot;
   constexpr uint64_t kJournalBytesOfPart = 400;
   DiskNeed need = {
-      .least = uploads + 2 * change + 3 * snapshot + config.keep.free_space,
+      .least = 2 * uploads + 2 * change + 3 * snapshot + config.keep.free_space,
       .kept_model = snapshot + (age - 1) * (uploads + change),
       .journal = kJournalBytesOfPart * (workers + 1) * layout.fragments.size()};
   // Beside the uploads, a fragment has their directory, two changes, and three
   // snapshots of two files.
-  need.least += (workers + 9) * layout.fragments.size() * kDiskBlockBytes +
+  need.least += (2 * workers + 9) * layout.fragments.size() * kDiskBlockBytes +
                 rounds * need.journal;
   // The uploads and changes of the last two snapshots are counted already.
   if (rounds > 2 * every)
     need.reserve = SelectedModels(config) * need.kept_model;
+  // No model is deleted for room, and each takes a snapshot or more.
+  need.least += std::max(need.reserve, SelectedModels(config) * snapshot);
   need.full = std::min(rounds, every + age + 1) * uploads + recent * change +
               snapshots + rounds * need.journal + need.reserve;
   if (const uint64_t period = config.keep.every; period > 0) {
     const uint64_t old = (rounds - recent) / period;
+    need.least += (rounds / period + 1) *
+                  (config.state.spread ? need.kept_model : snapshot);
     // Recent kept models may fall between the regular snapshots.
     need.full += snapshot * (old + (rounds > recent) + recent / period -
                              recent / std::lcm(period, every));

@@ -14,7 +14,7 @@ namespace diloco {
 inline constexpr uint64_t kDiskBlockBytes = 4096;
 
 struct DiskNeed {
-  // The bytes without which the run cannot finish.
+  // With fewer bytes, the run may have to wait for room.
   uint64_t least = 0;
   // The peak in bytes, if nothing has to be deleted early.
   uint64_t full = 0;

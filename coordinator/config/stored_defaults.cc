@@ -257,10 +257,7 @@ void RecordDefaults(const RunFile& file) {
   RunConfig& config = file.config;
   for (const Field& field : file.table.fields()) {
     const std::string& key = field.path;
-    // Another rule of retention would delete models, so a deleted line must
-    // leave the rule as it is.
-    const bool follows_file = key.starts_with("keep.");
-    if (!(file.IsOpen(key) || follows_file) || !HasStoredDefault(key) ||
+    if (!file.IsOpen(key) || !HasStoredDefault(key) ||
         !KeyApplies(config, key) ||
         (IsShapeKey(key) && !config.model_dir.empty()))
       continue;

@@ -55,8 +55,7 @@ absl::StatusOr<SettingValues> ReadStoredDefaults(
 // such as the preset. Those others then get the defaults of a new run.
 void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source);
 
-// Adds the values of the keys that are still open to RunConfig::defaults, and
-// those of `keep` in any case.
+// Adds the values of the keys that are still open to RunConfig::defaults.
 void RecordDefaults(const RunFile& file);
 
 // Writes RunConfig::defaults into the run's state directory.

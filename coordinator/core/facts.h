@@ -150,6 +150,7 @@ struct EpochStarted {
   // Releases up to 0.4.0 omit this, and promise to keep no model.
   std::optional<Cadence> keep_every = {};
   uint64_t keep_free_bytes = 0;  // keep.free_space, which a backup respects.
+  uint64_t keep_last = 0;        // Releases up to 0.9.0 omit keep.last.
   friend bool operator==(const EpochStarted&, const EpochStarted&) = default;
 };
 

@@ -1,7 +1,6 @@
 #include "coordinator/core/kept_models.h"
 
 #include <algorithm>
-#include <bit>
 #include <cmath>
 #include <set>
 #include <utility>
@@ -46,7 +45,6 @@ void StartAtNewest(State& state) {
   };
   for (auto* models : {&kept.lasting, &kept.moving})
     std::erase_if(*models, [&](const auto& one) { return undone(one.second); });
-  std::erase_if(kept.given_up, undone);
   if (kept.best.has_value() && kept.best->version > version) kept.best.reset();
   kept.moving.try_emplace(version, KeptModel{NewestModel(state)});
 }
@@ -78,7 +76,19 @@ void NoteNewest(State& state) {
     state.newest = std::move(model);
 }
 
+// The journal of an earlier release replays as it was written: that release
+// deleted the former best even for a model that it no longer had.
+bool MayBeBest(const KeptModels& kept, uint64_t version) {
+  return kept.last == 0 || kept.moving.contains(version);
+}
+
+void ForgetBestIfGone(KeptModels& kept) {
+  if (kept.best.has_value() && !MayBeBest(kept, kept.best->version))
+    kept.best.reset();
+}
+
 void NoteEvaluation(const EvalResult& result, KeptModels& kept) {
+  if (!MayBeBest(kept, result.version)) return;
   uint64_t text = 0;
   for (const EvalSlice& slice : result.slices) {
     // Named sets count towards the loss only in a run without eval.shard.
@@ -113,14 +123,6 @@ void JudgeMoving(State& state) {
 
 }  // namespace
 
-uint32_t KeptModel::Worth() const {
-  // Despite its bit, the last model with all sites must not outlast the best.
-  const uint32_t ranked =
-      reasons |
-      ((reasons & kKeptWithAllSites) != 0 ? uint32_t{kKeptBeforeDecay} : 0);
-  return std::bit_floor(ranked & (kKeptAsCandidate - 1));
-}
-
 std::vector<std::string> KeptModel::ReasonNames() const {
   std::vector<std::string> names;
   uint32_t bit = 1;
@@ -140,19 +142,13 @@ std::string KeptModel::Describe() const {
 }
 
 void KeptModels::Apply(const KeepChanged& change) {
-  std::erase_if(given_up, [&change](const KeptModel& kept) {
-    return kept.model == change.model;
-  });
-  KeptModel before = {change.model};
   for (auto* models : {&lasting, &moving}) {
     const auto found = models->find(change.model.version);
     if (found == models->end()) continue;
-    before.reasons |= found->second.reasons;
     found->second.reasons &= ~change.removed;
     if (found->second.reasons == 0) models->erase(found);
   }
-  if (change.reason == kDeletedForSpace && before.promised())
-    given_up.push_back(std::move(before));
+  ForgetBestIfGone(*this);
   if (change.added != 0) AddLasting(*this, change.model, change.added);
 }
 
@@ -198,6 +194,8 @@ void EvolveKeptModels(State& state, const Fact& fact) {
   const auto* pause = std::get_if<PauseChanged>(&fact);
   if (const auto* epoch = std::get_if<EpochStarted>(&fact)) {
     kept.every = epoch->keep_every;
+    kept.last = epoch->keep_last;
+    ForgetBestIfGone(kept);
     if (ThetaVersion(state) == 0 && kept.every.value_or(Cadence()).count > 0)
       AddLasting(kept, NewestModel(state), kKeptPeriodically);
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {

@@ -17,8 +17,7 @@ namespace diloco {
 
 struct State;
 
-// The journal stores these bits, so never renumber them. A full disk gives up
-// models in the order of KeptModel::Worth.
+// The journal stores these bits, so never renumber them.
 enum KeepReason : uint32_t {
   kKeptPeriodically = 1,  // keep.every selects the model.
   kKeptByPin = 2,
@@ -33,19 +32,21 @@ enum KeepReason : uint32_t {
   kKeptForAnyReason = 255,
 };
 
-// The KeepChanged::reason of a model that a full disk has cost.
-inline constexpr char kDeletedForSpace[] = "was deleted for disk space";
-
 struct KeptModel {
   ModelVersion model;
   uint32_t reasons = 0;
 
   // The run has told its operator that the model stays, so its loss is a fault.
-  bool promised() const { return Worth() != 0; }
-  // Returns the highest of the reasons that promise the model, or 0.
-  uint32_t Worth() const;
-  // Returns those reasons by name: every, pinned, decay, best, verdict and
-  // all_sites.
+  bool promised() const {
+    return (reasons & ~uint32_t{kKeptAsCandidate | kKeptAsRecent}) != 0;
+  }
+  // Whether nothing but keep.every promises the model.
+  bool IsOnlyPeriodic() const {
+    return (reasons & ~uint32_t{kKeptAsCandidate | kKeptAsRecent}) ==
+           kKeptPeriodically;
+  }
+  // Returns the reasons that promise the model: every, pinned, decay, best,
+  // verdict and all_sites.
   std::vector<std::string> ReasonNames() const;
   // Returns, for example, "version 48 (round 12; every, best)".
   std::string Describe() const;
@@ -58,6 +59,7 @@ struct KeptModels {
   // The cadence of kept models; absent until a release that keeps whole models
   // has started the run.
   std::optional<Cadence> every;
+  uint64_t last = 0;  // keep.last at the last start, or 0 if it is unknown.
   // The kept models, by version. Only a record changes a model in `lasting`.
   // The few in `moving` follow the losses, and are judged again after each of
   // them.
@@ -69,10 +71,9 @@ struct KeptModels {
     uint64_t text = 0;  // Losses compare only on the same validation text.
     friend bool operator==(const Best&, const Best&) = default;
   };
+  // It names a model in `moving`, unless release 0.9.0 or an earlier one has
+  // made the last start.
   std::optional<Best> best;
-  // The promised models that were deleted for disk space, until the operator
-  // accepts their loss with another KeepChanged.
-  std::vector<KeptModel> given_up;
 
   void Apply(const KeepChanged& change);
   // Whether `lasting` has the version for this reason.

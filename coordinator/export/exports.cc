@@ -26,6 +26,7 @@
 #include "coordinator/export/paced_file_system.h"
 #include "coordinator/export/write_export.h"
 #include "coordinator/remote/leadership.h"
+#include "coordinator/store/disk_room.h"
 
 namespace diloco {
 namespace {
@@ -240,13 +241,9 @@ absl::Status Exports::Write(const std::string& partial, uint64_t reserved_bytes,
       static_cast<uint64_t>(coordinator_->options().layout.elements) *
       ((config_.store.url.empty() ? 1 : 2) * sizeof(float) +
        BytesOf(config_.exports.type));
-  ASSIGN_OR_RETURN(const uint64_t free, fs_->FreeBytes(dir));
-  if (free < needed + reserved_bytes) {
-    return absl::ResourceExhaustedError(absl::StrCat(
-        dir, " has too little space: an export needs ", needed / 1'000'000,
-        " MB, the next round and keep.free_space ", reserved_bytes / 1'000'000,
-        " MB"));
-  }
+  const RunRoom room = {config_.state.dir,
+                        [reserved_bytes] { return reserved_bytes; }};
+  RETURN_IF_ERROR(CheckRoomToWrite(fs_, dir, needed, room, " with export.dir"));
   ASSIGN_OR_RETURN(const VersionSource source,
                    coordinator_->DescribeVersion(std::nullopt));
   const absl::Cleanup end = [&] { coordinator_->EndExport(source); };

@@ -17,6 +17,7 @@
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/run_copy.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/offline/salvage.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/sliced_snapshot.h"
@@ -406,7 +407,7 @@ absl::StatusOr<LineageStarted> RestoreBackup(
          MissingModels(archive->state(), archive->versions().AllRestorable())) {
       records.emplace_back(KeepChanged{kept.model, 0, kKeptForAnyReason,
                                        "was not among the salvaged files"});
-      if (kept.Worth() > kKeptPeriodically)
+      if (!kept.IsOnlyPeriodic())
         absl::StrAppend(&fact.reason, "; ", kept.Describe(), " is not intact");
     }
     RETURN_IF_ERROR(BeginAtSalvage(*archive, backup, fact));
@@ -469,6 +470,12 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
   ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, source));
   ASSIGN_OR_RETURN(const ModelVersion model,
                    FindWhole(*archive, stored, version));
+  if (target.store == nullptr) {
+    uint64_t bytes = 0;
+    for (const RunCreated::Fragment& first : archive->created().fragments)
+      bytes += first.theta_image.bytes + first.momentum_image.bytes;
+    RETURN_IF_ERROR(CheckRoomToWrite(fs, out, bytes, RoomOfRun(*archive)));
+  }
   RunCreated created;
   created.run = target.run;
   created.lineage = lineage;

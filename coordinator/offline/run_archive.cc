@@ -62,8 +62,9 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
 }
 
 void RunArchive::ApplyDeletionMarks() {
-  for (const KeptModel& deleted : DeletionMarks(fs_, dir_).Among(state_.kept))
-    state_.kept.Apply({deleted.model, 0, kKeptForAnyReason, kDeletedForSpace});
+  for (const KeptModel& deleted :
+       DeletionMarks(fs_, dir_).Among(state_.kept.All()))
+    state_.kept.Apply({deleted.model, 0, kKeptForAnyReason, ""});
 }
 
 absl::Status RunArchive::ReadMore() {

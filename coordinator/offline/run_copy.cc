@@ -13,10 +13,10 @@
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
 #include "common/security/credentials.h"
-#include "coordinator/offline/backup_room.h"
 #include "coordinator/offline/copy.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/offline/verify.h"
 #include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/journal_format.h"
@@ -110,15 +110,23 @@ std::vector<NamedFile> NamedFiles(RunArchive& archive,
 // Makes `copy` stop before it takes the run's room, and keep no deleted file
 // open while the run is short of space.
 absl::Status LeaveRoom(const RunArchive& archive, const std::string& out,
-                       const std::vector<NamedFile>& named, bool restores,
-                       TreeCopy& copy) {
+                       const std::vector<NamedFile>& named,
+                       const CopyOptions& options, TreeCopy& copy) {
   uint64_t bytes = archive.journal().good_bytes;
   for (const NamedFile& file : named) bytes += file.recorded.bytes;
   RETURN_IF_ERROR(archive.fs()->CreateDirs(out));
-  auto check = [room = BackupRoom(archive, out, restores), bytes,
-                &copy]() mutable {
-    if (room.IsRunShort()) copy.Release();
-    return room.CheckFits(bytes - std::min(bytes, copy.bytes()));
+  // A restored run needs its room at `out`, wherever the original is.
+  const bool restores = options.mark.empty();
+  const uint64_t reserve =
+      restores ? RoomToContinue(archive) : RoomOfRun(archive).reserve();
+  const RunRoom run = {restores ? out : archive.dir(),
+                       [reserve] { return reserve; }};
+  const std::string remedy =
+      !restores && options.history ? ", or pass --no-history" : "";
+  auto check = [=, fs = archive.fs(), from = archive.dir(), &copy] {
+    if (fs->FreeBytes(from).value_or(UINT64_MAX) < reserve) copy.Release();
+    return CheckRoomToWrite(fs, out, bytes - std::min(bytes, copy.bytes()), run,
+                            remedy);
   };
   RETURN_IF_ERROR(check());
   copy.set_check(std::move(check));
@@ -145,7 +153,7 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   const std::vector<NamedFile> named = NamedFiles(*archive, options);
   for (const NamedFile& file : named)
     RETURN_IF_ERROR(copy.Hold(copy.Relative(file.path)));
-  RETURN_IF_ERROR(LeaveRoom(*archive, out, named, options.mark.empty(), copy));
+  RETURN_IF_ERROR(LeaveRoom(*archive, out, named, options, copy));
   // The mark comes first: a copy that was cut short is no state directory.
   if (!options.mark.empty()) {
     RETURN_IF_ERROR(copy.Write(kBackupMark, options.mark));

@@ -249,8 +249,7 @@ absl::Status AddStorage(RunConfig config, const PlanInput& input,
   const uint64_t every = config.keep.every;
   if (every > 0 && plan.rounds > 20 * every && plan.disk.full > 100'000'000'000)
     advice.push_back({"keep.every", absl::StrCat(every),
-                      absl::StrCat(plan.rounds / 9 + 1),
-                      "keeps nine models, and deletes any others"});
+                      absl::StrCat(plan.rounds / 9 + 1), "keeps nine models"});
   // A lengthened interval leaves fewer rounds than `config init` expected.
   if (const uint64_t ninth =
           std::max<uint64_t>(plan.rounds / 9 + 1, config.state.image_every);

@@ -40,10 +40,9 @@ void StandbyCheck::CompareKeep() {
   if (leaders == own ||
       std::exchange(warned_of_keep_, leaders + own) == leaders + own)
     return;
-  DILOCO_LOG(WARNING) << "the leader has " << Printable(leaders)
-                      << ", but this run file has " << own
-                      << "; a takeover would delete the versions that it does "
-                         "not keep";
+  DILOCO_LOG(WARNING)
+      << "the leader has " << Printable(leaders) << ", but this run file has "
+      << own << "; a takeover would change which new versions are kept";
 }
 
 absl::Status StandbyCheck::CheckMachine() {

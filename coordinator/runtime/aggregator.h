@@ -49,8 +49,6 @@ class Aggregator {
   // error, the next version gets a snapshot instead.
   virtual absl::StatusOr<std::optional<SnapshotWritten>> WriteDueSnapshot(
       uint32_t fragment) = 0;
-  // Makes that snapshot due, unless the version has one already.
-  virtual void RequestSnapshot(uint32_t /*fragment*/) {}
 
   // Returns the number of damaged snapshots that Restore has had to skip.
   virtual uint64_t snapshots_skipped() const = 0;

@@ -2,6 +2,7 @@
 // the part that owns it.
 #include "coordinator/runtime/coordinator.h"
 
+#include <algorithm>
 #include <atomic>
 #include <utility>
 
@@ -35,9 +36,10 @@ class CoordinatorImpl final : public Coordinator {
         uploads_(*run_, sequencer_),
         slice_uploads_(*run_, uploads_),
         sessions_(*run_, sequencer_, fence_, [this] { return WriteTrouble(); }),
-        board_({*run_, sequencer_, fence_, sessions_, space_,
-                [this] { return NotReady(); }},
-               std::move(recovered.events), std::move(recovered.health)),
+        board_(
+            {*run_, sequencer_, fence_, sessions_, space_,
+             [this] { return NotReady(); }, [this] { return DiskTrouble(); }},
+            std::move(recovered.events), std::move(recovered.health)),
         joiner_(std::move(recovered.joiner)) {
     run_->metrics.Restore(sequencer_.state());
     if (Leadership* const store = run_->options.store)
@@ -220,9 +222,8 @@ class CoordinatorImpl final : public Coordinator {
   }
   std::string NotReady() const override {
     if (stopped_) return "stopping";
-    std::string trouble = sequencer_.trouble();
-    if (trouble.empty()) trouble = WriteTrouble();
-    return trouble.empty() ? space_.alarm() : trouble;
+    const std::string trouble = sequencer_.trouble();
+    return trouble.empty() ? DiskTrouble() : trouble;
   }
 
   void Stop() override {
@@ -254,18 +255,21 @@ class CoordinatorImpl final : public Coordinator {
     if (const Leadership* store = run_->options.store) {
       wiring.medium = "store";
       wiring.held_up = [store] { return !store->report().trouble.empty(); };
+    } else {
+      wiring.held_up = [this] { return DiskHoldsWorkersUp(); };
     }
     wiring.on_durable = [this](const auto& facts) { OnDurable(facts); };
     wiring.after_batch = [this] {
       board_.KeepStatus();
-      steps_.QueueClosedRounds([this] { return space_.IsShort(); });
+      steps_.QueueClosedRounds(
+          [this](uint32_t fragment) { return space_.IsShort(fragment); });
       sessions_.AnswerWatchers();
       board_.AnswerWaiters();
     };
     wiring.no_room = [this] {
       return space_.NoRoom(!uploads_.trouble().empty());
     };
-    wiring.on_full = [this] { space_.RequestRoom(/*for_journal=*/true); };
+    wiring.on_full = [this] { space_.RequestRoom(); };
     wiring.on_fatal = [this](const absl::Status& why) { run_->Fatal(why); };
     return wiring;
   }
@@ -306,6 +310,26 @@ class CoordinatorImpl final : public Coordinator {
   std::string WriteTrouble() const {
     const std::string trouble = uploads_.trouble();
     return trouble.empty() ? steps_.trouble() : trouble;
+  }
+
+  std::string DiskTrouble() const {
+    const std::string trouble = WriteTrouble();
+    return trouble.empty() ? space_.alarm() : trouble;
+  }
+
+  // Whether a worker that is late now may be so for lack of disk space. Only
+  // the sequencer's thread may call it.
+  bool DiskHoldsWorkersUp() {
+    // Only a whole upload ends the uploads' alarm, and its worker may be gone.
+    constexpr absl::Duration kUploadRetry = absl::Seconds(30);
+    if (!uploads_.trouble().empty() &&
+        (!sequencer_.soft().no_room.empty() ||
+         sequencer_.Now() - uploads_.failed_at() < kUploadRetry))
+      return true;
+    if (steps_.trouble().empty() && space_.alarm().empty()) return false;
+    return std::ranges::any_of(
+        sequencer_.state().fragments,
+        [](const FragmentState& of) { return of.open.has_value(); });
   }
 
   std::atomic<bool> stopped_ = false;

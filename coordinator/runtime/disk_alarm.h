@@ -8,6 +8,7 @@
 #include <string>
 
 #include "absl/status/status.h"
+#include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/mutex.h"
 
@@ -16,7 +17,7 @@ namespace diloco {
 class DiskAlarm {
  public:
   // Records why a spool cannot be begun or written, and returns failures().
-  uint64_t Raise(const absl::Status& status) {
+  uint64_t Raise(const absl::Status& status, Instant now) {
     MutexLock lock(&mu_);
     if (trouble_.empty()) {
       DILOCO_LOG(ERROR)
@@ -24,6 +25,7 @@ class DiskAlarm {
           << status.message() << "\"";
     }
     trouble_ = std::string(status.message());
+    raised_at_ = now;
     return ++failures_;
   }
 
@@ -44,6 +46,12 @@ class DiskAlarm {
     return trouble_;
   }
 
+  // Returns when an upload last failed.
+  Instant raised_at() const {
+    MutexLock lock(&mu_);
+    return raised_at_;
+  }
+
   // Returns how often Raise has been called.
   uint64_t failures() const {
     MutexLock lock(&mu_);
@@ -53,6 +61,7 @@ class DiskAlarm {
  private:
   mutable Mutex mu_;
   std::string trouble_ ABSL_GUARDED_BY(mu_);
+  Instant raised_at_ ABSL_GUARDED_BY(mu_);
   uint64_t failures_ ABSL_GUARDED_BY(mu_) = 0;
 };
 

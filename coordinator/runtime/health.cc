@@ -182,12 +182,7 @@ std::vector<HealthFinding> Health::Findings(const State& state,
              ". Check its data and learning rate, or run dilococtl evict ",
              name)});
   }
-  if (!host.no_room.empty()) {
-    findings.push_back(
-        {HealthFinding::kDisk, "",
-         absl::StrCat("the run waits for disk space (", host.no_room,
-                      "). Free some, or enlarge the disk")});
-  }
+  if (!host.no_room.empty()) findings.push_back(DiskFinding(host.no_room));
   if (!host.store.empty())
     findings.push_back({HealthFinding::kStore, "", host.store});
   if (!host.waiting.empty())
@@ -204,20 +199,11 @@ std::vector<HealthFinding> Health::Findings(const State& state,
   return findings;
 }
 
-std::string DeletedModelsAdvice(const KeptModels& kept) {
-  if (kept.given_up.empty()) return "";
-  // The list begins with the most valuable model, and then the latest.
-  std::vector<KeptModel> models(kept.given_up.rbegin(), kept.given_up.rend());
-  std::ranges::stable_sort(models, std::greater(), &KeptModel::Worth);
-  constexpr size_t kMaxNamed = 12;
-  std::string text = "for lack of disk space, the run deleted kept ";
-  for (size_t i = 0; i < std::min(models.size(), kMaxNamed); ++i)
-    absl::StrAppend(&text, i > 0 ? ", " : "", models[i].Describe());
-  if (models.size() > kMaxNamed)
-    absl::StrAppend(&text, " and ", models.size() - kMaxNamed, " more");
-  return text +
-         ". Free some space, and pin the models that must stay. dilococtl "
-         "unpin --lost clears this message";
+HealthFinding DiskFinding(const std::string& cause) {
+  return {HealthFinding::kDisk, "",
+          absl::StrCat("the run waits for disk space (", cause,
+                       "). Free some, enlarge the disk, or delete old models "
+                       "with dilococtl prune. The run then resumes by itself")};
 }
 
 }  // namespace diloco

@@ -36,17 +36,14 @@ struct HealthFinding {
     kStall,
     kFailingJob,
     kSettings,
-    kDeletedVersion,
     kWorseningSite
   };
   static constexpr const char* kNames[] = {
-      "diverging",      "not_advancing", "odd_worker",
-      "disk",           "certificate",   "store",
-      "waiting",        "stuck_worker",  "absent_site",
-      "repeating_data", "lost_version",  "validation_rising",
-      "mixture",        "unused_gpu",    "checkpoint",
-      "lagging_worker", "text",          "stall",
-      "failing_job",    "settings",      "deleted_version",
+      "diverging",     "not_advancing",  "odd_worker",   "disk",
+      "certificate",   "store",          "waiting",      "stuck_worker",
+      "absent_site",   "repeating_data", "lost_version", "validation_rising",
+      "mixture",       "unused_gpu",     "checkpoint",   "lagging_worker",
+      "text",          "stall",          "failing_job",  "settings",
       "worsening_site"};
 
   Kind kind = kDiverging;
@@ -60,12 +57,12 @@ struct HealthFinding {
     return kind == kWaiting || kind == kAbsentSite || kind == kRepeatingData ||
            kind == kValidationRising || kind == kMixture ||
            kind == kLaggingWorker || kind == kSettings ||
-           kind == kDeletedVersion || kind == kWorseningSite;
+           kind == kWorseningSite;
   }
 };
 
-// Returns the text that names the models which a full disk has cost, or "".
-std::string DeletedModelsAdvice(const KeptModels& kept);
+// Returns the finding of a run that waits for disk space because of `cause`.
+HealthFinding DiskFinding(const std::string& cause);
 
 // Brings the finding of a stall up to date. The others may be old, because the
 // thread that makes them may be the one that hangs.
@@ -87,7 +84,7 @@ class Health {
   void Learn(const Fact& fact);
   // Holds the conditions that the journal does not record.
   struct Host {
-    // The reason why the disk has no room for a round; empty if it has.
+    // The reason why the run waits for disk space; empty if it does not.
     std::string no_room;
     absl::Duration certificate_left = absl::InfiniteDuration();
     // Every worker of a running run has been waiting or absent for this long.

@@ -97,11 +97,6 @@ class LocalAggregator final : public Aggregator {
     return SnapshotWritten{index, version, files.theta, files.momentum};
   }
 
-  void RequestSnapshot(uint32_t index) override {
-    Fragment& fragment = fragments_[index];
-    fragment.snapshot_due |= fragment.snapshot_version != fragment.published;
-  }
-
   uint64_t snapshots_skipped() const override { return snapshots_skipped_; }
 
  private:
@@ -210,8 +205,7 @@ class LocalAggregator final : public Aggregator {
         (IsScheduled(model) ||
          UploadsPileUp(closed.fragment, closed.round, version));
     const bool due = fragment.snapshot_due || whole_model;
-    // On a full disk the next round cannot open before the snapshot frees
-    // space.
+    // On a nearly full disk, later rounds need the space that a snapshot frees.
     const bool snapshot =
         order.short_of_space || (due && !IsDeferred(fragment.values));
     ASSIGN_OR_RETURN(VersionStore::Pending files,

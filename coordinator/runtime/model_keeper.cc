@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
+#include "common/base/quantities.h"
 #include "common/base/status_macros.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/remote/retention.h"
@@ -40,52 +41,53 @@ absl::StatusOr<Restorable> ModelKeeper::ListStore(
 
 absl::StatusOr<std::vector<KeepChanged>> ModelKeeper::Adopt(
     const State& state) const {
-  const Cadence every = KeepEvery(options_);
-  std::optional<Cadence> before = state.kept.every;
-  if (before.has_value()) before->parts = every.parts;  // 0.5.0 has none.
-  if (before == every || state.epoch == 0) return std::vector<KeepChanged>();
+  const auto last = static_cast<uint64_t>(options_.keep_images);
+  const bool knows_last = state.kept.last > 0;
+  if (state.epoch == 0 || (knows_last && state.kept.last <= last))
+    return std::vector<KeepChanged>();
   ASSIGN_OR_RETURN(const Restorable restorable,
                    options_.store != nullptr ? ListStore({kVersionObjects})
                                              : versions_.AllRestorable());
-  Restorable snapshots;
+  const std::vector<KeptModel> models = state.kept.All();
+  Restorable snapshots, staying;
   for (uint32_t f = 0; f < restorable.size(); ++f) {
     const std::vector<uint64_t> versions = versions_.Snapshots(f);
     snapshots.emplace_back(versions.begin(), versions.end());
+    // Retention lags by a snapshot, which is no sign of a higher keep.last.
+    const KeptFiles files =
+        versions_.FilesToKeep(f, knows_last ? last : last + 1, models);
+    std::erase_if(staying.emplace_back(snapshots.back()),
+                  [&files](uint64_t one) { return !files.HasSnapshot(one); });
   }
-  // Releases up to 0.4.0 kept the first snapshot at or after each multiple.
+  // Releases up to 0.4.0 made no promises. They kept the first snapshot at or
+  // after each multiple.
+  const bool promises = state.kept.every.has_value();
+  const Cadence every = KeepEvery(options_);
   const uint64_t fragments = restorable.size();
   const uint64_t period = options_.keep_every * fragments;
   const uint64_t reach =
       (versions_.in_store() ? 1 : options_.image_every) * fragments;
-  std::set<uint64_t> periods;
-  std::map<uint64_t, ModelVersion> wanted;
-  for (const ModelVersion& model : WholeModels(versions_, restorable)) {
-    const bool was_kept = state.kept.Has(model.version, kKeptPeriodically);
-    const bool first =
-        period > 0 &&
-        (was_kept || (model.version % period < reach &&
-                      (every.parts == 0 || !model.IsMidRound()) &&
-                      IsWhole(model, snapshots))) &&
-        periods.insert(model.version / period).second;
-    if (first || every.Includes(model)) wanted[model.version] = model;
-  }
   std::vector<KeepChanged> changes;
-  for (const KeptModel& kept : state.kept.All()) {
-    // A release that made no promises has deleted the files.
-    if (!state.kept.every.has_value() && !IsWhole(kept.model, restorable)) {
+  for (const KeptModel& kept : models) {
+    if (!promises && !IsWhole(kept.model, restorable)) {
       changes.push_back({kept.model, 0, kKeptForAnyReason,
                          "was not kept by an earlier release"});
-    } else if ((kept.reasons & kKeptPeriodically) != 0 &&
-               wanted.erase(kept.model.version) == 0) {
-      changes.push_back({kept.model, 0, kKeptPeriodically,
-                         "is no longer selected by keep.every"});
-      DILOCO_LOG(WARNING)
-          << "keep.every has changed, and no longer keeps version "
-          << kept.model.version;
     }
   }
-  for (const auto& [version, model] : wanted)
-    changes.push_back({model, kKeptPeriodically, 0, "is kept by keep.every"});
+  std::set<uint64_t> periods;
+  for (const ModelVersion& model : WholeModels(versions_, restorable)) {
+    const bool has_snapshots =
+        (every.parts == 0 || !model.IsMidRound()) && IsWhole(model, snapshots);
+    const bool first = period > 0 && model.version % period < reach &&
+                       has_snapshots &&
+                       periods.insert(model.version / period).second;
+    if (!promises && (first || every.Includes(model))) {
+      changes.push_back({model, kKeptPeriodically, 0, "is kept by keep.every"});
+    } else if (has_snapshots && !IsWhole(model, staying)) {
+      changes.push_back({model, kKeptPeriodically, 0,
+                         "stays from an earlier setting of keep"});
+    }
+  }
   return changes;
 }
 
@@ -125,7 +127,7 @@ void ModelKeeper::Settle(size_t count) {
   taken_ -= count;
 }
 
-void ModelKeeper::GiveUp(const KeptModel& kept, const std::string& why) {
+void ModelKeeper::Forget(const KeptModel& kept, const std::string& why) {
   if (kept.promised()) {
     DILOCO_LOG(WARNING) << "kept " << kept.Describe() << " " << why;
   }
@@ -158,8 +160,7 @@ uint64_t ModelKeeper::BytesOf(uint32_t fragment, const KeptFiles& files) const {
       if (!files.HasChange(key.second) || entry.blob.bytes == 0) continue;
       bytes += entry.blob.bytes;
       const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
-      if (round == index.rounds.end() || !files.HasUploads(round->first.second))
-        continue;
+      if (round == index.rounds.end()) continue;
       if (const std::optional<RoundClosed>& closed = round->second.closed)
         bytes += closed->members.size() * upload;
     }
@@ -176,29 +177,28 @@ uint64_t ModelKeeper::StoredBytes() const {
 
 absl::Status ModelKeeper::CheckRoom(const ModelVersion& model,
                                     uint64_t round_bytes) const {
-  std::vector<KeptModel> pinned = Models();
-  std::erase_if(pinned, [](const KeptModel& kept) {
-    return (kept.reasons & kKeptByPin) == 0;
-  });
-  pinned.push_back({model});
+  std::vector<KeptModel> models = Models();
+  std::erase_if(models, [](const KeptModel& kept) { return !kept.promised(); });
+  // A pin of such a model takes no more room now, and spares it from `prune`.
+  for (const KeptModel& kept : models) {
+    if (kept.model.version == model.version) return absl::OkStatus();
+  }
+  models.push_back({model});
   ASSIGN_OR_RETURN(uint64_t room, options_.fs->FreeBytes(options_.state_dir));
   room += StoredBytes();
-  uint64_t pinned_bytes = 0;
+  uint64_t kept_bytes = 0;
   for (uint32_t f = 0; f < model.fragments.size(); ++f) {
-    KeptFiles files = versions_.FilesToKeep(f, /*recent=*/1, pinned);
+    KeptFiles files = versions_.FilesToKeep(f, /*recent=*/1, models);
     files.snapshots_from = files.changes_from = UINT64_MAX;
-    pinned_bytes += BytesOf(f, files);
+    kept_bytes += BytesOf(f, files);
   }
-  if (pinned_bytes + round_bytes <= room) return absl::OkStatus();
-  const auto megabytes = [](uint64_t bytes) {
-    return static_cast<double>(bytes) / 1e6;
-  };
+  if (kept_bytes + round_bytes <= room) return absl::OkStatus();
   return absl::FailedPreconditionError(absl::StrFormat(
-      "version %d does not fit: the pinned versions would take %.1f MB and the "
-      "run needs %.1f MB to continue, but %s has room for %.1f MB. Export it, "
-      "unpin another, or enlarge the disk",
-      model.version, megabytes(pinned_bytes), megabytes(round_bytes),
-      options_.state_dir, megabytes(room)));
+      "version %d does not fit: the kept versions would take %s and the run "
+      "needs %s to continue, but %s has room for %s. Export it to another "
+      "disk, run dilococtl prune, or enlarge the disk",
+      model.version, FormatBytes(kept_bytes), FormatBytes(round_bytes),
+      options_.state_dir, FormatBytes(room)));
 }
 
 absl::StatusOr<std::string> ModelKeeper::Pin(const KeepRequest& request,
@@ -249,14 +249,9 @@ absl::StatusOr<std::string> ModelKeeper::Request(const KeepRequest& request,
   if (request.action == KeepRequest::kForgetLost) {
     for (uint32_t f = 0; f < state.fragments.size(); ++f) Audit(f);
     for (const KeptModel& kept : Lost()) {
-      GiveUp(kept, "is lost, and no longer expected");
+      Forget(kept, "is lost, and no longer expected");
       models.push_back(kept.model);
     }
-    for (const KeptModel& kept : state.kept.given_up) {
-      Propose({kept.model, 0, kKeptForAnyReason, "is no longer reported"});
-      models.push_back(kept.model);
-    }
-    std::ranges::sort(models, {}, &ModelVersion::version);
     return "lost versions that are no longer expected: " +
            VersionRanges(VersionsOf(models));
   }
@@ -288,11 +283,14 @@ void ModelKeeper::Audit(uint32_t fragment) {
         missing_.emplace(fragment, kept.model.version);
     }
   }
-  if (options_.store == nullptr) return;
   // If the store fails, the next audit asks again.
-  const auto pruned = PrunedAmong(options_.store->bucket(), Lost());
-  for (const KeptModel& kept : pruned.value_or(std::vector<KeptModel>()))
-    GiveUp(kept, "was deleted by dilococtl prune");
+  const std::vector<KeptModel> pruned =
+      options_.store == nullptr
+          ? DeletionMarks(options_.fs, options_.state_dir).Among(Lost())
+          : PrunedAmong(options_.store->bucket(), Lost())
+                .value_or(std::vector<KeptModel>());
+  for (const KeptModel& kept : pruned)
+    Forget(kept, "was deleted by dilococtl prune");
 }
 
 std::vector<KeptModel> ModelKeeper::Lost() const {

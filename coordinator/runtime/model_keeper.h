@@ -1,6 +1,6 @@
 // Connects the rule of kept_models.h with a running coordinator's files. It
 // tells the code that deletes which models stay, notices those that are gone,
-// and turns pins, a full disk and a new keep.every into journal records.
+// and turns pins and the deletions of `dilococtl prune` into journal records.
 #ifndef COORDINATOR_RUNTIME_MODEL_KEEPER_H_
 #define COORDINATOR_RUNTIME_MODEL_KEEPER_H_
 
@@ -23,14 +23,15 @@ namespace diloco {
 Cadence KeepEvery(const CoordinatorOptions& options);
 
 // ModelKeeper is thread-safe. Only the thread that deletes files may call the
-// methods that propose changes: Request, GiveUp and Audit.
+// methods that propose changes: Request, Forget and Audit.
 class ModelKeeper {
  public:
   ModelKeeper(const CoordinatorOptions& options, VersionStore& versions)
       : options_(options), versions_(versions) {}
 
-  // Returns the records that precede a start with another keep.every, or the
-  // first start after an upgrade.
+  // Returns the records that keep the models which a lower keep.last or an
+  // upgrade would delete. A new keep.every needs none, because the journal
+  // keeps each model by the cadence of its time.
   absl::StatusOr<std::vector<KeepChanged>> Adopt(const State& state) const;
 
   // Call it whenever records are durable.
@@ -46,7 +47,8 @@ class ModelKeeper {
   // needs to continue.
   absl::StatusOr<std::string> Request(const KeepRequest& request,
                                       const State& state, uint64_t round_bytes);
-  void GiveUp(const KeptModel& kept, const std::string& why);
+  // Stops keeping a model whose files are gone.
+  void Forget(const KeptModel& kept, const std::string& why);
   // A store deletes these snapshots once its newest version is durable.
   void NoteDropping(uint32_t fragment, std::set<uint64_t> snapshots);
   // The store has lost a slice of this snapshot. Any thread may call it.

@@ -288,6 +288,7 @@ absl::Status Recovery::StartEpoch() {
   started.expected_workers = options_.policy.expected_workers;
   started.keep_every = KeepEvery(options_);
   started.keep_free_bytes = options_.keep_free_bytes;
+  started.keep_last = static_cast<uint64_t>(options_.keep_images);
   const auto adopt = [this]() -> absl::Status {
     ASSIGN_OR_RETURN(const auto changes, run_.keeper.Adopt(out_.state));
     for (const KeepChanged& change : changes) Append(change);
@@ -298,10 +299,10 @@ absl::Status Recovery::StartEpoch() {
   Append(started);
   run_.keeper.Follow(out_.state.kept);
   const DeletionMarks marks(options_.fs, options_.state_dir);
-  const std::vector<KeptModel> deleted = marks.Among(out_.state.kept);
+  const std::vector<KeptModel> deleted = marks.Among(out_.state.kept.All());
   marks.RemoveAllBut(deleted);
   for (const KeptModel& kept : deleted)
-    run_.keeper.GiveUp(kept, kDeletedForSpace);
+    run_.keeper.Forget(kept, "was pruned, or left out of a backup");
   return AsSpaceAllows([&] {
     absl::Status status = out_.journal->Commit();
     if (absl::IsResourceExhausted(status))

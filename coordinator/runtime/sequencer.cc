@@ -231,9 +231,9 @@ bool Sequencer::CommitOrWait() {
                            "space error=\""
                         << status.message() << "\"";
     }
-    trouble_ =
-        absl::StrCat("the journal waits for ",
-                     full ? "disk space" : "the store", ": ", status.message());
+    trouble_ = absl::StrCat(
+        full ? kJournalWaitsForSpace : "the journal waits for the store", ": ",
+        status.message());
     waited = true;
     if (!stopping_) wake_.WaitFor(&mu_, kDiskRetry);
     if (stopping_) {
@@ -259,8 +259,8 @@ absl::Duration Sequencer::PauseBetweenScans() const {
 void Sequencer::Loop() {
   bool broken = false;  // What was decided last is not durable.
   Instant next_tick = options_.clock->Now();
+  Instant polled_at = next_tick;
   while (true) {
-    const Instant idle_from = options_.clock->Now();
     std::deque<Item> batch;
     bool stopping = false;
     {
@@ -269,8 +269,8 @@ void Sequencer::Loop() {
       batch.swap(queue_);
       stopping = stopping_;
     }
-    if (options_.held_up())
-      StandStill(options_.soft, options_.clock->Now() - idle_from);
+    const Instant before = std::exchange(polled_at, options_.clock->Now());
+    if (options_.held_up()) StandStill(options_.soft, polled_at - before);
     // First who was heard of: the state is still the durable one, and what
     // becomes due below must know of every beat that came in meanwhile.
     for (Item& item : batch) {
@@ -311,6 +311,8 @@ void Sequencer::Loop() {
       stopping_ = true;
       stopping = true;
     }
+    // CommitOrWait has accounted for its own time.
+    if (!applied.empty()) polled_at = options_.clock->Now();
     if (!broken) LogDecisions();
     if (!broken && !applied.empty()) {
       for (const AppliedFact& one : applied)

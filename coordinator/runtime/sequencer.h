@@ -23,6 +23,10 @@
 
 namespace diloco {
 
+// Sequencer::trouble begins with these words while the journal's disk is full.
+inline constexpr char kJournalWaitsForSpace[] =
+    "the journal waits for disk space";
+
 struct AppliedFact {
   uint64_t sequence = 0;
   Fact fact;

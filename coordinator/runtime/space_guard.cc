@@ -4,6 +4,7 @@
 
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
+#include "common/base/quantities.h"
 
 namespace diloco {
 namespace {
@@ -36,9 +37,7 @@ uint64_t SpaceGuard::RoundBytes() const {
          run_.StepBytes() + files * run_.options.block_bytes;
 }
 
-void SpaceGuard::RequestRoom(bool for_journal) {
-  steps_.RequestRoom(WantedBytes(), for_journal);
-}
+void SpaceGuard::RequestRoom() { steps_.RequestRoom(WantedBytes()); }
 
 uint64_t SpaceGuard::FreeBytes(bool fresh) {
   const Instant now = sequencer_.Now();
@@ -52,9 +51,19 @@ uint64_t SpaceGuard::FreeBytes(bool fresh) {
   return free_bytes_;
 }
 
-bool SpaceGuard::IsShort() {
+bool SpaceGuard::IsShort(uint32_t fragment) {
+  // The earlier uploads can go only once the models of the last rounds, which
+  // may yet become the best or a verdict's, have snapshots of their own.
+  constexpr uint64_t kRoundsAhead = 3;
+  const Layout& layout = run_.options.layout;
+  const double share =
+      static_cast<double>(layout.fragments[fragment].elements) /
+      static_cast<double>(layout.elements);
   const uint64_t free = FreeBytes(/*fresh=*/true);
-  return free >= run_.StepBytes() && free < WantedBytes() + run_.StepBytes();
+  return static_cast<double>(free) >=
+             share * static_cast<double>(run_.StepBytes()) &&
+         free < run_.StepBytes() + kRoundsAhead * RoundBytes() +
+                    run_.options.keep_free_bytes;
 }
 
 std::string SpaceGuard::NoRoom(bool uploads_fail) {
@@ -64,10 +73,10 @@ std::string SpaceGuard::NoRoom(bool uploads_fail) {
   std::string no_room;
   if (free < WantedBytes() && !state.finished) {
     no_room = absl::StrFormat(
-        "waiting for disk space: a round needs %.1f MB and keep.free_space is "
-        "%.1f MB, but %s has %.1f MB free",
-        RoundBytes() / 1e6, run_.options.keep_free_bytes / 1e6,
-        run_.options.state_dir, free / 1e6);
+        "waiting for disk space: a round needs %s and keep.free_space is %s, "
+        "but %s has %s free",
+        FormatBytes(RoundBytes()), FormatBytes(run_.options.keep_free_bytes),
+        run_.options.state_dir, FormatBytes(free));
   }
   const bool held_up = !no_room.empty() && IsBetweenRounds(state);
   const Instant now = sequencer_.Now();
@@ -75,7 +84,7 @@ std::string SpaceGuard::NoRoom(bool uploads_fail) {
     room_asked_at_.reset();
   } else if (!work.making_room && (!room_asked_at_.has_value() ||
                                    now - *room_asked_at_ >= kFreeEvery)) {
-    RequestRoom(/*for_journal=*/false);
+    RequestRoom();
     work.making_room = true;
     room_asked_at_ = now;
   }

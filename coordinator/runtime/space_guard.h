@@ -26,14 +26,14 @@ class SpaceGuard {
   // and two earlier snapshots.
   uint64_t LeastBytes() const { return WantedBytes() + 2 * run_.StepBytes(); }
   // Asks the StepQueue to free enough space for a round plus keep.free_space.
-  void RequestRoom(bool for_journal);
+  void RequestRoom();
   // Returns why that much space is not free, or "" if it is. It also requests
   // room if the shortage holds up the next round, or if `uploads_fail`.
   std::string NoRoom(bool uploads_fail);
-  // Returns whether an outer step fits on the disk but the next round would
-  // not. That step should write a snapshot, so that the uploads before it can
-  // be deleted.
-  bool IsShort();
+  // Returns whether the fragment's snapshot fits on the disk, but the next few
+  // rounds might not. Its outer step should then write a snapshot, so that the
+  // earlier uploads can be deleted.
+  bool IsShort(uint32_t fragment);
 
   // Returns NoRoom's message once deleting files has not helped, and ""
   // otherwise. This method is thread-safe.

@@ -225,8 +225,14 @@ void StatusBoard::GetStatus(const Done<StatusReport>& done) {
       for (WorkerReport& worker : report.workers) {
         worker.since_heard += report.uptime - kept->uptime;
       }
+      // The sequencer waits for the journal, so it cannot note these itself.
+      if (trouble.starts_with(kJournalWaitsForSpace)) {
+        std::erase_if(report.health, [](const HealthFinding& old) {
+          return old.kind == HealthFinding::kDisk;
+        });
+        report.health.insert(report.health.begin(), DiskFinding(trouble));
+      }
       report.not_ready = std::move(trouble);
-      // The sequencer waits for the store, so it cannot note this itself.
       if (const std::string store = from_.run.aggregator->trouble();
           !store.empty()) {
         std::erase_if(report.health, [](const HealthFinding& old) {
@@ -302,7 +308,7 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
   const std::vector<HealthFinding> of_data = FindingsOfData();
   std::vector<HealthFinding> findings = health_.Findings(
       from_.sequencer.state(),
-      {from_.space.alarm(),
+      {from_.disk_trouble(),
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now), from_.run.aggregator->trouble(),
        waiting_.finding(), SayDataRepeats(of_data)});
@@ -326,8 +332,6 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
     advice = FleetSizeAdvice(policy, state, options.changes.derived);
   if (!advice.empty())
     findings.push_back({HealthFinding::kSettings, "", std::move(advice)});
-  if (std::string gone = DeletedModelsAdvice(state.kept); !gone.empty())
-    findings.push_back({HealthFinding::kDeletedVersion, "", std::move(gone)});
   NoteStall(findings);
   findings.insert(findings.end(), of_data.begin(), of_data.end());
   // The first finding is the headline.
@@ -341,7 +345,7 @@ void StatusBoard::NoteWork(const StatusReport& status, Instant now) {
   const uint64_t bytes = status.bulk_bytes_received + status.bulk_bytes_sent;
   const bool idle =
       std::exchange(seen_bulk_bytes_, bytes) == bytes &&
-      status.phase == RunPhase::kRunning && from_.space.alarm().empty() &&
+      status.phase == RunPhase::kRunning && from_.disk_trouble().empty() &&
       std::ranges::none_of(status.fragments,
                            &StatusReport::Fragment::folding) &&
       std::ranges::none_of(status.workers, [this](const WorkerReport& worker) {
@@ -398,9 +402,10 @@ void StatusBoard::KeepStatus() {
   stuck_.Observe(status->workers, from_.sequencer.soft(), now);
   text_.Observe(from_.sequencer.policy(), from_.sequencer.state(),
                 from_.sequencer.soft(), status->workers, now);
-  // No setting helps against waiting for a stuck worker, so that time must not
-  // count afterwards either.
-  if (!stuck_.findings().empty() || !text_.findings().empty())
+  // No setting helps against waiting for a stuck worker or for disk space, so
+  // that time must not count afterwards either.
+  if (!stuck_.findings().empty() || !text_.findings().empty() ||
+      !from_.disk_trouble().empty())
     waiting_ = WaitingWatch();
   LogNewFindings();
   MutexLock lock(&mu_);

@@ -38,6 +38,8 @@ class StatusBoard {
     const Sessions& sessions;
     const SpaceGuard& space;
     std::function<std::string()> not_ready;
+    // It returns why the run waits for disk space, or "" if it does not.
+    std::function<std::string()> disk_trouble;
   };
   StatusBoard(Sources sources, EventLog events, Health health)
       : from_(std::move(sources)),

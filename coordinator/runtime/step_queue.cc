@@ -61,13 +61,14 @@ void StepQueue::OnWholeRecord(const Fact& whole) {
     run_.metrics.fold_seconds->Observe(*seconds);
 }
 
-void StepQueue::QueueClosedRounds(const std::function<bool()>& short_of_space) {
+void StepQueue::QueueClosedRounds(
+    const std::function<bool(uint32_t)>& short_of_space) {
   for (uint32_t f = 0; f < queued_.size(); ++f) {
     if (queued_[f]) continue;
     std::optional<FoldOrder> order = PendingFold(sequencer_.state(), f);
     if (!order.has_value()) continue;
     queued_[f] = true;
-    order->short_of_space = short_of_space();
+    order->short_of_space = short_of_space(f);
     MutexLock lock(&mu_);
     orders_.push_back(*std::move(order));
     wake_.Signal();
@@ -109,11 +110,9 @@ void StepQueue::ServeKeeper() {
   SubmitProposals([](const absl::Status&) {});
 }
 
-void StepQueue::RequestRoom(uint64_t free_bytes, bool for_journal) {
+void StepQueue::RequestRoom(uint64_t free_bytes) {
   MutexLock lock(&mu_);
   room_wanted_ = free_bytes;
-  room_for_journal_ = for_journal;
-  room_postponed_ = false;
   wake_.Signal();
 }
 
@@ -138,11 +137,11 @@ void StepQueue::Loop() {
     {
       MutexLock lock(&mu_);
       while (orders_.empty() && stepped_.empty() && requests_.empty() &&
-             (!room_wanted_.has_value() || room_postponed_) && !stopping_)
+             !room_wanted_.has_value() && !stopping_)
         wake_.Wait(&mu_);
       if (stopping_) return;
       refused.swap(refused_);
-      if (!room_postponed_) room = room_wanted_;
+      room = room_wanted_;
       if (!orders_.empty()) {
         order = std::move(orders_.front());
         orders_.pop_front();
@@ -162,52 +161,30 @@ void StepQueue::Loop() {
 }
 
 void StepQueue::MakeRoom(uint64_t free_bytes) {
-  bool continues = false;
-  run_.pruner.MakeRoom(free_bytes, [&](uint32_t fragment) {
-    {
-      MutexLock lock(&mu_);
-      if (room_for_journal_) return false;
-    }
-    run_.aggregator->RequestSnapshot(fragment);
-    continues = WriteDueSnapshot(fragment, /*for_room=*/true);
-    return continues;
-  });
-  ServeKeeper();
+  run_.pruner.MakeRoom(free_bytes);
   MutexLock lock(&mu_);
-  if (!continues) room_wanted_.reset();
+  room_wanted_.reset();
   disk_changed_ = true;
 }
 
-bool StepQueue::IsRoomPostponed() const {
-  MutexLock lock(&mu_);
-  return room_postponed_;
-}
-
-bool StepQueue::WriteDueSnapshot(uint32_t fragment, bool for_room) {
-  if (stepped_.erase(fragment) == 0 && !for_room) return false;
+void StepQueue::WriteDueSnapshot(uint32_t fragment) {
+  if (stepped_.erase(fragment) == 0) return;
   const absl::StatusOr<std::optional<SnapshotWritten>> written =
       run_.aggregator->WriteDueSnapshot(fragment);
   if (absl::IsResourceExhausted(written.status())) {
     DILOCO_LOG(WARNING) << "the disk has no room for a snapshot; the next "
                            "version gets one instead fragment="
                         << fragment;
-    return false;
+    return;
   }
   if (!written.ok()) run_.Fatal(written.status());
-  if (!written.ok() || !written->has_value()) return false;
+  if (!written.ok() || !written->has_value()) return;
   {
     MutexLock lock(&mu_);
     disk_changed_ = true;
-    room_postponed_ |= for_room;
   }
   sequencer_.Submit(SnapshotDoneEvent{**written},
-                    [this, for_room](const absl::Status&, uint64_t) {
-                      if (!for_room) return;
-                      MutexLock lock(&mu_);
-                      room_postponed_ = false;
-                      wake_.Signal();
-                    });
-  return true;
+                    [](const absl::Status&, uint64_t) {});
 }
 
 bool StepQueue::RunStep(const FoldOrder& order) {
@@ -219,7 +196,7 @@ bool StepQueue::RunStep(const FoldOrder& order) {
   malloc_trim(0);
   absl::StatusOr<VersionPublished> version = run_.aggregator->Step(order);
   while (absl::IsResourceExhausted(version.status())) {
-    if (!IsRoomPostponed()) run_.pruner.MakeRoom(RoomFor(run_.StepBytes()));
+    run_.pruner.MakeRoom(RoomFor(run_.StepBytes()));
     ServeKeeper();  // Unpinning a model may be what makes room.
     {
       MutexLock lock(&mu_);

@@ -36,15 +36,14 @@ class StepQueue {
   void OnDurable(const Fact& fact);
   void OnWholeRecord(const Fact& whole);
   // Queues the step of each round that has closed.
-  void QueueClosedRounds(const std::function<bool()>& short_of_space);
+  void QueueClosedRounds(const std::function<bool(uint32_t)>& short_of_space);
   // Queues the request, so that no file is deleted while it is judged.
   void ChangeKept(const KeepRequest& request, uint64_t least_bytes,
                   const Done<std::string>& done);
 
   // Any thread may call the remaining methods. RequestRoom asks for old files
-  // to be deleted until `free_bytes` are free. If the room is `for_journal`, no
-  // snapshot is written, since its record could not be.
-  void RequestRoom(uint64_t free_bytes, bool for_journal);
+  // to be deleted until `free_bytes` are free.
+  void RequestRoom(uint64_t free_bytes);
   struct DiskWork {
     bool changed = false;  // Files were written or deleted since the last call.
     bool making_room = false;  // Old files are still being deleted.
@@ -59,10 +58,7 @@ class StepQueue {
   bool RunStep(const FoldOrder& order);
   void Publish(const VersionPublished& version);
   void MakeRoom(uint64_t free_bytes);
-  bool IsRoomPostponed() const;
-  // Returns whether it has written a snapshot. With `for_room`, the request for
-  // room is postponed until the journal has that snapshot.
-  bool WriteDueSnapshot(uint32_t fragment, bool for_room = false);
+  void WriteDueSnapshot(uint32_t fragment);
   void SummariseIfSealed();
   // Runs the queued requests, and journals what the ModelKeeper proposes.
   void ServeKeeper();
@@ -92,10 +88,6 @@ class StepQueue {
   // The bytes that should be free. The value stays set until the pruner has
   // deleted all that it can.
   std::optional<uint64_t> room_wanted_ ABSL_GUARDED_BY(mu_);
-  // The pruner waits for a snapshot's record. A new request ends the wait,
-  // because the journal itself may need the room.
-  bool room_postponed_ ABSL_GUARDED_BY(mu_) = false;
-  bool room_for_journal_ ABSL_GUARDED_BY(mu_) = false;
   bool disk_changed_ ABSL_GUARDED_BY(mu_) = false;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;
   std::string trouble_ ABSL_GUARDED_BY(mu_);

@@ -31,6 +31,8 @@ HealthFinding Finding(const WorkerReport& worker, const std::string& what) {
 
 void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
                             const Soft& soft, Instant now) {
+  // This clock stops while the coordinator holds the workers up (StandStill).
+  now -= soft.started_at;
   std::map<std::string, Mark> before = std::exchange(marks_, {});
   findings_.clear();
   for (const WorkerReport& worker : workers) {

@@ -29,7 +29,8 @@ absl::Status ActiveUpload::Check() const {
 }
 
 absl::Status ActiveUpload::Judge(const absl::Status& status) {
-  if (absl::IsResourceExhausted(status)) failures_seen_ = alarm_->Raise(status);
+  if (absl::IsResourceExhausted(status))
+    failures_seen_ = alarm_->Raise(status, clock_->Now());
   if (!absl::IsInternal(status)) return status;
   broken_ = true;
   sync_failed_ = spool_->sync_failed();
@@ -143,7 +144,7 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
   // All but what the caller asked wrongly is the disk's: no space, or a
   // directory that is read-only or gone.
   if (!spool.ok() && !absl::IsInvalidArgument(spool.status())) {
-    alarm_->Raise(spool.status());
+    alarm_->Raise(spool.status(), clock_->Now());
   }
   std::shared_ptr<ActiveUpload> upload;
   if (spool.ok()) {

@@ -129,6 +129,7 @@ class UploadTable {
   void CancelRound(uint32_t fragment, uint64_t round);
   // Why updates cannot be written now; empty: they can.
   std::string trouble() const { return alarm_->trouble(); }
+  Instant failed_at() const { return alarm_->raised_at(); }
   // Ends the alarm of a run that wants no more updates.
   void EndAlarm() { alarm_->Clear(alarm_->failures()); }
 

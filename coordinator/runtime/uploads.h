@@ -53,6 +53,8 @@ class Uploads {
                                        const std::string& reason);
   // Returns why updates cannot be written now, or "" if they can.
   std::string trouble() const { return table_.trouble(); }
+  // Returns when an upload last met that trouble.
+  Instant failed_at() const { return table_.failed_at(); }
 
  private:
   // Returns the journalled outcome of an upload that is no longer open.

@@ -2,12 +2,15 @@
 
 #include <algorithm>
 #include <cmath>
+#include <filesystem>
 #include <memory>
 #include <optional>
+#include <system_error>
 #include <utility>
 #include <vector>
 
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/rpc/channel.h"
 #include "common/wire/message_codec.h"
 #include "coordinator/access/rules.h"
@@ -43,6 +46,14 @@ VersionFacts WithoutHistory(const VersionFacts& all) {
   return facts;
 }
 
+std::string AbsoluteStateDir(const Coordinator& coordinator) {
+  std::error_code ignored;
+  std::string path =
+      std::filesystem::absolute(coordinator.options().state_dir, ignored);
+  ReplaceInvalidUtf8(&path);
+  return path;
+}
+
 absl::Status AnswerExport(const ServiceContext& context,
                           const std::shared_ptr<UnaryCall>& call,
                           const std::optional<ModelName>& version,
@@ -54,6 +65,7 @@ absl::Status AnswerExport(const ServiceContext& context,
       RETURN_IF_ERROR(source.status());
       if (!with_history) source->facts = WithoutHistory(source->facts);
       *response = MakeExportDescription(ExportedRunOf(*coordinator), *source);
+      if (with_history) response->set_state_dir(AbsoluteStateDir(*coordinator));
       EncodeFencing(coordinator->fencing(), response->mutable_fencing());
       return absl::OkStatus();
     });
@@ -326,6 +338,7 @@ grpc::ServerUnaryReactor* AdminService::GetReport(
       [&](const std::shared_ptr<UnaryCall>& call) {
         const auto& report = context_.coordinator->options().report_json;
         if (!report) return absl::UnimplementedError("no history is kept");
+        response->set_state_dir(AbsoluteStateDir(*context_.coordinator));
         const Done<std::string> done = Answer<std::string>(
             call,
             [response](const std::string& json) { response->set_json(json); });

@@ -35,10 +35,10 @@ void DeletionMarks::RemoveAllBut(const std::vector<KeptModel>& models) const {
   if (!stale.empty()) fs_->SyncDir(dir_).IgnoreError();
 }
 
-std::vector<KeptModel> DeletionMarks::Among(const KeptModels& kept) const {
+std::vector<KeptModel> DeletionMarks::Among(
+    std::vector<KeptModel> models) const {
+  if (models.empty()) return models;
   const std::vector<std::string> names = Names();
-  if (names.empty()) return {};
-  std::vector<KeptModel> models = kept.All();
   std::erase_if(models, [&names](const KeptModel& one) {
     return (one.reasons & kKeptByPin) != 0 ||
            !std::ranges::binary_search(names, NameOf(one.model));

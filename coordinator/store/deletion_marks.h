@@ -1,6 +1,6 @@
-// On a full disk, the journal can record that a kept model is given up only
-// after the model's files are deleted. Until then, an empty file in the state
-// directory tells that deletion from a loss.
+// `dilococtl prune` deletes kept models, and `backup --no-history` leaves them
+// out, but neither writes to the journal. Until a coordinator records that, an
+// empty file in the state directory tells each such deletion from a loss.
 #ifndef COORDINATOR_STORE_DELETION_MARKS_H_
 #define COORDINATOR_STORE_DELETION_MARKS_H_
 
@@ -25,8 +25,8 @@ class DeletionMarks {
   // the same numbers, as after a rollback.
   void RemoveAllBut(const std::vector<KeptModel>& models) const;
 
-  // Returns the marked models, apart from those that have since been pinned.
-  std::vector<KeptModel> Among(const KeptModels& kept) const;
+  // Returns those of `models` that are marked and have not since been pinned.
+  std::vector<KeptModel> Among(std::vector<KeptModel> models) const;
   // Returns the marks' file names, in order.
   std::vector<std::string> Names() const;
 

@@ -94,7 +94,7 @@ DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
               schedule_from, progress, workers, leased, returned, same_text,
               sources);
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
-              expected_workers, keep_every, keep_free_bytes);
+              expected_workers, keep_every, keep_free_bytes, keep_last);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
               peer, previous_session, files, stage);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);

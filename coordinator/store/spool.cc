@@ -47,11 +47,6 @@ std::optional<uint64_t> RoundOfDir(const std::string& name, uint32_t fragment) {
   return round;
 }
 
-uint64_t SizeOrZero(FileSystem* fs, const std::string& path) {
-  const auto file = fs->OpenForRead(path);
-  return file.ok() ? (*file)->Size().value_or(0) : 0;
-}
-
 }  // namespace
 
 SpoolStore::SpoolStore(FileSystem* fs, std::string dir)
@@ -172,10 +167,7 @@ absl::Status SpoolStore::Prune(uint32_t fragment, uint64_t round,
         empty = false;  // Somebody else has put this file here.
         continue;
       }
-      const std::string path = JoinPath(dir, file);
-      const uint64_t bytes = SizeOrZero(fs_, path);
-      RETURN_IF_ERROR(fs_->Remove(path));
-      deleted_bytes_ += bytes;
+      RETURN_IF_ERROR(fs_->Remove(JoinPath(dir, file)));
     }
     if (empty) RETURN_IF_ERROR(fs_->Remove(dir));
   }

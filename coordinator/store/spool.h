@@ -6,7 +6,6 @@
 #ifndef COORDINATOR_STORE_SPOOL_H_
 #define COORDINATOR_STORE_SPOOL_H_
 
-#include <atomic>
 #include <cstdint>
 #include <memory>
 #include <set>
@@ -87,8 +86,6 @@ class SpoolStore {
   // `evidence` refused ones of the newest rounds, and the rounds in `spared`.
   absl::Status Prune(uint32_t fragment, uint64_t round, size_t evidence = 0,
                      const std::set<uint64_t>& spared = {});
-  // Returns the size of all files that Prune has deleted.
-  uint64_t deleted_bytes() const { return deleted_bytes_; }
 
  private:
   std::string Path(uint32_t fragment, uint64_t round, const std::string& worker,
@@ -98,7 +95,6 @@ class SpoolStore {
 
   FileSystem* const fs_;
   const std::string dir_;
-  std::atomic<uint64_t> deleted_bytes_ = 0;
 };
 
 }  // namespace diloco

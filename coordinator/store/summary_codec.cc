@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 14;
+constexpr int kLayout = 15;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -45,7 +45,7 @@ DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,
                departed_at, data, stages, rounds_missed, validation)
-DILOCO_MEMBERS(KeptModels, every, lasting, moving, rounds, best, given_up)
+DILOCO_MEMBERS(KeptModels, every, last, lasting, moving, rounds, best)
 DILOCO_MEMBERS(KeptModel, model, reasons)
 DILOCO_MEMBERS(ModelVersion, version, fragments, round)
 DILOCO_MEMBERS(DataStage, begin, seq_len, seed, sources, exact)

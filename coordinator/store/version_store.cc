@@ -80,31 +80,29 @@ class Doomed {
     if (!MayGo(pins, entry.theta_image) || !MayGo(pins, entry.momentum_image))
       return;
     // `dilococtl verify` relies on this order.
-    files_.push_back({key, kThetaSuffix, entry.theta_image.bytes});
-    files_.push_back({key, kMomentumSuffix, entry.momentum_image.bytes});
+    files_.push_back({key, kThetaSuffix});
+    files_.push_back({key, kMomentumSuffix});
     entry.theta_image = entry.momentum_image = FileRef{};
   }
   void AddBlob(const Pins& pins, VersionIndex::Key key, VersionEntry& entry) {
     if (!MayGo(pins, entry.blob)) return;
-    files_.push_back({key, kBlobSuffix, entry.blob.bytes});
+    files_.push_back({key, kBlobSuffix});
     entry.blob = FileRef{};
   }
   std::vector<uint64_t> images() const {
     std::vector<uint64_t> versions;
-    for (const auto& [key, suffix, bytes] : files_) {
+    for (const auto& [key, suffix] : files_) {
       if (suffix == absl::string_view(kThetaSuffix))
         versions.push_back(key.second);
     }
     return versions;
   }
-  absl::Status RemoveFrom(FileSystem* fs, const std::string& dir,
-                          std::atomic<uint64_t>& removed) const {
-    for (const auto& [key, suffix, bytes] : files_) {
+  absl::Status RemoveFrom(FileSystem* fs, const std::string& dir) const {
+    for (const auto& [key, suffix] : files_) {
       const std::string path =
           JoinPath(dir, VersionFileName(key.first, key.second, suffix));
       if (!fs->Exists(path)) continue;
       RETURN_IF_ERROR(fs->Remove(path));
-      removed += bytes;
     }
     return absl::OkStatus();
   }
@@ -117,7 +115,6 @@ class Doomed {
   struct File {
     VersionIndex::Key key;
     const char* suffix;
-    uint64_t bytes;
   };
   std::vector<File> files_;
 };
@@ -260,15 +257,6 @@ bool VersionStore::HasAnyFile(uint32_t fragment, uint64_t version) const {
          Exists({fragment, version}, kThetaSuffix);
 }
 
-bool VersionStore::HasGoodImage(uint32_t fragment, uint64_t version) const {
-  const Key key = {fragment, version};
-  const VersionEntry entry = Version(fragment, version);
-  return HasDigest(fs_, Path(key, kThetaSuffix), entry.theta_image)
-             .value_or(false) &&
-         HasDigest(fs_, Path(key, kMomentumSuffix), entry.momentum_image)
-             .value_or(false);
-}
-
 bool VersionStore::HasGoodChange(uint32_t fragment, uint64_t version) const {
   return HasDigest(fs_, Path({fragment, version}, kBlobSuffix),
                    Version(fragment, version).blob)
@@ -331,17 +319,6 @@ void VersionStore::PinTogether(const std::vector<std::vector<Step>>& chains,
   MutexLock lock(&mu_);
   for (const Digest& file : files) Pin(pins_, file, until);
   downloads_[files] = std::max(downloads_[files], until);
-}
-
-bool VersionStore::IsHeld(uint32_t fragment, uint64_t version) const {
-  const std::vector<uint64_t> snapshots = Snapshots(fragment);
-  const auto after = std::ranges::upper_bound(snapshots, version);
-  if (after == snapshots.begin()) return false;
-  const Key base = {fragment, *std::prev(after)};
-  if (fs_->HasOtherNames(Path(base, kThetaSuffix))) return true;
-  const Digest digest = Version(fragment, base.second).theta_image.digest;
-  MutexLock lock(&mu_);
-  return pins_.contains(digest);
 }
 
 bool VersionStore::HasImage(Key key, const VersionEntry& entry) const {
@@ -532,7 +509,7 @@ absl::StatusOr<std::vector<uint64_t>> VersionStore::Prune(uint32_t fragment,
     }
     EraseEmptyEntries(fragment);
   }
-  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_, deleted_bytes_));
+  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
   return doomed.images();
 }
 

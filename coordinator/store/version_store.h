@@ -11,7 +11,6 @@
 #ifndef COORDINATOR_STORE_VERSION_STORE_H_
 #define COORDINATOR_STORE_VERSION_STORE_H_
 
-#include <atomic>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -39,16 +38,12 @@ struct KeptFiles {
   // Each kept model has one of these snapshots. If its version is later, the
   // changes and the rounds' uploads lead there.
   std::set<uint64_t> snapshots = {}, changes = {}, rounds = {};
-  uint64_t rounds_from = 0;  // The uploads of earlier rounds go.
 
   bool HasSnapshot(uint64_t version) const {
     return version >= snapshots_from || snapshots.contains(version);
   }
   bool HasChange(uint64_t version) const {
     return version >= changes_from || changes.contains(version);
-  }
-  bool HasUploads(uint64_t round) const {
-    return round >= rounds_from || rounds.contains(round);
   }
 };
 
@@ -113,9 +108,7 @@ class VersionStore {
 
   // Whether the run still retains the version's blob or image.
   bool HasAnyFile(uint32_t fragment, uint64_t version) const;
-  // Reads both files of the image, and compares their digests.
-  bool HasGoodImage(uint32_t fragment, uint64_t version) const;
-  // Checks the version's change in the same way.
+  // Reads the version's change, and compares its digest.
   bool HasGoodChange(uint32_t fragment, uint64_t version) const;
 
   struct Found {
@@ -140,9 +133,6 @@ class VersionStore {
   // Pins the files of one download. A FindAndPin of any of them renews all, so
   // that the last files outlast the slow transfer of the first.
   void PinTogether(const std::vector<std::vector<Step>>& chains, Instant until);
-  // Whether a reader or a hard link would keep the space of the snapshot from
-  // which the version is rebuilt.
-  bool IsHeld(uint32_t fragment, uint64_t version) const;
 
   // The newest image whose two files are present and match their digests, not
   // newer than `at_most`; a damaged one is renamed *.broken with a warning and
@@ -169,8 +159,6 @@ class VersionStore {
   absl::StatusOr<std::vector<uint64_t>> Prune(uint32_t fragment,
                                               const KeptFiles& kept,
                                               Instant now);
-  // Returns the size of all files that Prune has deleted.
-  uint64_t deleted_bytes() const { return deleted_bytes_; }
 
  private:
   using Key = VersionIndex::Key;
@@ -197,7 +185,6 @@ class VersionStore {
   // Until when a reader needs each file.
   std::map<Digest, Instant> pins_ ABSL_GUARDED_BY(mu_);
   std::map<std::set<Digest>, Instant> downloads_ ABSL_GUARDED_BY(mu_);
-  std::atomic<uint64_t> deleted_bytes_ = 0;
 };
 
 }  // namespace diloco

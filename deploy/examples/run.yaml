@@ -131,7 +131,7 @@ join:
 # keep:
 #   last: 2                  # recent snapshots to keep
 #   every: 10 rounds         # also keep these models; a plain number counts versions
-#   free_space: 100MB        # below this, old snapshots are deleted and then the run waits
+#   free_space: 100MB        # below this, recent snapshots are deleted and then the run waits
 
 # export:                    # automatic exports; `dilococtl export` works at any time
 #   every: never             # or a number of versions, or `50 rounds`

@@ -189,7 +189,7 @@ groups:
         expr: |
           diloco_coordinator_health_findings{
             kind!~"disk|certificate",
-            kind!~"waiting|lagging_worker|absent_site|repeating_data|validation_rising|mixture|settings|deleted_version|worsening_site"
+            kind!~"waiting|lagging_worker|absent_site|repeating_data|validation_rising|mixture|settings|worsening_site"
           } > 0
           unless on (job, instance) diloco_coordinator_phase{phase="finished"} == 1
         for: 2m

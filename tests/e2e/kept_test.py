@@ -79,6 +79,48 @@ class Kept(unittest.TestCase):
             self.json(run, "verify", state)
             self.json(run, "ledger", state)
 
+    def test_only_prune_applies_a_new_cadence_to_old_models(self):
+        change = TINY | {
+            "keep": {"last": 2, "every": 4},
+            "train": {"schedule": {"shape": "constant"}},
+        }
+        with harness.Cluster(workers=1, rounds=14, change=change) as run:
+
+            def periodic():
+                return [v for v, each in self.kept(run).items() if "every" in each["reasons"]]
+
+            run.start_all()
+            run.finish()
+            run.coordinator.terminate()
+            run.settings["keep"]["every"] = 12
+            run.write_run_file()
+            run.start_coordinator()
+            self.extend(run, 40)
+            self.assertEqual(periodic(), [0, 4, 8, 12, 24, 36])
+            pruned = self.json(run, "prune", run.path("state"), "--keep-every", "12")[0]
+            self.assertLessEqual({4, 8}, set(pruned["deleted_versions"]))
+            self.assertEqual(periodic(), [0, 12, 24, 36])
+            self.json(run, "verify", run.path("state"))
+
+            # No disk has this much room, so the unfinished run needs all that is left.
+            run.coordinator.terminate()
+            run.settings["keep"]["free_space"] = "900000GB"
+            run.write_run_file()
+            run.start_coordinator()
+            tokens = 50 * run.settings["train"]["tokens"] // run.rounds
+            self.json(run, "set", "train.tokens", str(tokens))
+            out = run.path("out")
+            for command in (
+                ("export", "--out", out),
+                ("export", "--config", run.path("run.yaml"), "--out", out),
+                ("backup", run.path("state"), "--out", out),
+                ("history", run.path("state"), "--tensorboard", out),
+                ("report", "--html", out),
+            ):
+                refused = run.ctl(*command)
+                self.assertIn("write to another disk", refused.stderr, command)
+                self.assertFalse(Path(out).exists(), command)
+
     def test_an_upgrade_keeps_what_the_earlier_release_kept_and_notices_a_loss(self):
         with harness.Cluster(workers=1, rounds=30, change=EARLIER) as run:
             state = run.path("state")

@@ -99,25 +99,29 @@ class Recovery(unittest.TestCase):
 
 
 class SmallDisk(unittest.TestCase):
-    def test_covered_uploads_make_room_for_later_rounds(self):
-        # The disk is full after round 9, when the guards' last good version holds the
-        # uploads of eight rounds.
+    def test_early_snapshots_make_room_for_later_rounds(self):
+        # The uploads of nine rounds would fill this disk.
         self.train_on("4028k")
 
-    def test_a_step_makes_room_for_whole_blocks(self):
-        # Near round 20 the step's bytes fit, but the blocks of its three files do not.
-        self.train_on("1600k")
+    def test_a_disk_that_is_short_from_the_start_is_enough(self):
+        self.train_on("2800k")
 
     def train_on(self, size):
         # 40 rounds upload 9 MB, and no snapshot is due.
-        change = {"state": {"dir": "disk/state", "image_every": 100}, "sync": {"up": "fp32"}}
+        change = {
+            "state": {"dir": "disk/state", "image_every": 100},
+            "sync": {"up": "fp32"},
+            "keep": {"every": 0},
+            "train": {"schedule": {"shape": "constant"}},
+        }
         with (
             harness.Cluster(rounds=40, change=change) as cluster,
             harness.SmallDisk(cluster.path("disk"), size),
         ):
             cluster.start_all()
             digest = cluster.finish()
-            self.assertIn("deleted uploads for disk space", cluster.coordinator.log())
+            snapshots = Path(cluster.path("disk/state/images")).glob("*.theta")
+            self.assertGreater(max(file.name for file in snapshots), "f00-v000030")
             cluster.coordinator.kill()
             cluster.start_coordinator()
             self.assertEqual(cluster.finish(), digest)

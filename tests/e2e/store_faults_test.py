@@ -232,7 +232,7 @@ class Faults(store_run.StoreTest):
             run.settings["keep"]["every"] = 1000
             leader, standby = self.start_standby(run)
             run.wait_log(standby, "could not take over; cannot listen on")
-            run.wait_log(standby, "a takeover would delete the versions")
+            run.wait_log(standby, "a takeover would change which new versions are kept")
             self.assertEqual(leader.terminate(), 0)
             run.settings["listen"]["control"] = run.address
             run.write_run_file()

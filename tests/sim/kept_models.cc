@@ -29,10 +29,7 @@ absl::Status Rebuild(RunArchive& archive, const ModelVersion& model) {
 
 absl::Status Simulation::CheckCadence(const State& state) const {
   const Cadence every = state.kept.every.value_or(Cadence());
-  const bool gives_up =
-      store_ == nullptr &&
-      std::ranges::count(plan_.faults, FaultKind::kDiskFull, &Fault::kind) > 0;
-  if (every.count == 0 || every.in_rounds || gives_up) return absl::OkStatus();
+  if (every.count == 0 || every.in_rounds) return absl::OkStatus();
   for (uint64_t version = 0; version <= state.newest.version;
        version += KeepEvery() * state.fragments.size()) {
     // A rollback into a sync shifts the rounds' ends, and may skip one.

@@ -19,6 +19,8 @@
 #include "coordinator/offline/in_store/store_archive.h"
 #include "coordinator/offline/in_store/store_verify.h"
 #include "coordinator/offline/lineage.h"
+#include "coordinator/offline/run_room.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
@@ -95,6 +97,12 @@ absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
   ASSIGN_OR_RETURN(const StoreArchive stored,
                    StoreArchive::Read(archive, bucket));
   std::vector<VersionPart> parts = stored.Parts();
+  uint64_t bytes = 0;
+  for (const VersionPart& part : parts) {
+    const VersionEntry entry = archive.FilesOf(part.fragment, part.version);
+    bytes += FileOfKind(entry, part.kind).bytes;
+  }
+  RETURN_IF_ERROR(CheckRoomToWrite(fs, dir, bytes, RoomOfRun(archive)));
   // The run deletes the newest snapshot soonest, and then those that the losses
   // select.
   std::stable_partition(parts.begin(), parts.end(), [&](const auto& part) {

@@ -1,11 +1,10 @@
 // No space for one kind of file, and the floor of free space.
+#include <algorithm>
 #include <future>
 #include <thread>
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "coordinator/offline/run_copy.h"
-#include "coordinator/offline/verify.h"
 #include "tests/component/coordinator/test_run.h"
 #include "tests/support/catch.h"
 #include "tests/support/sample_update.h"
@@ -93,6 +92,8 @@ TEST_CASE("C7.1 a full disk at any write is told, and is over by itself") {
   CHECK(absl::StrContains(trouble, file));
   const StatusReport status = run.Status();
   CHECK(absl::StrContains(status.not_ready, "no space left"));
+  CHECK(std::ranges::count(status.health, HealthFinding::kDisk,
+                           &HealthFinding::kind) == 1);
   CHECK(status.fragments[0].version == 1);
   if (file == "journal-") {
     run.clock.Advance(absl::Seconds(6));
@@ -202,8 +203,8 @@ TEST_CASE("uploads that cannot be begun are told, and it is over by itself") {
 
 // A run at version 8 with five images, paused; what a round of it needs.
 struct Grown {
-  Grown() : run(2) {
-    run.options.keep_every = 0;
+  explicit Grown(uint64_t keep_every = 0) : run(2) {
+    run.options.keep_every = keep_every;
     run.options.keep_free_bytes = 100'000;
     run.options.settings_digest = Sha256(run.options.settings_text);
     REQUIRE(run.Start().ok());
@@ -261,6 +262,8 @@ TEST_CASE("under the floor of free space the oldest images go first") {
       Eventually([&] { return run.Status().fragments[0].open_round == 9; }));
   CHECK(grown.Images() ==
         std::vector<std::string>{"000004", "000006", "000008"});
+  // These uploads rebuild the newest snapshot if it is damaged.
+  CHECK(run.fs.Exists("state/spool/f00-r000008"));
   CHECK(run.coordinator->NotReady().empty());
   Advance(run, 9);
 }
@@ -285,14 +288,9 @@ TEST_CASE("under the floor no round opens when no image is left to go") {
   CHECK(run.coordinator->NotReady().empty());
 }
 
-TEST_CASE("for space the images of keep.every go after all others") {
-  Grown grown;
+TEST_CASE("for space the recent images go, and those of keep.every stay") {
+  Grown grown(/*keep_every=*/4);
   TestRun& run = grown.run;
-  run.End();
-  run.options.keep_every = 4;
-  REQUIRE(run.Start().ok());
-  run.JoinAll();
-  run.Pause(true);
   // The two blobs after image 0 are not enough.
   grown.SetFree(grown.round + run.options.keep_free_bytes - 3 * grown.image);
   run.Pause(false);
@@ -302,39 +300,31 @@ TEST_CASE("for space the images of keep.every go after all others") {
         std::vector<std::string>{"000000", "000004", "000006", "000008"});
 }
 
-TEST_CASE("a model deleted for space just before a crash is no loss") {
-  Grown grown;
-  TestRun& run = grown.run;
-  run.End();
-  run.options.keep_every = 4;
-  REQUIRE(run.Start().ok());
-  run.End();
-  const auto losses = [&run](const std::string& dir) {
-    const auto archive = RunArchive::Read(&run.fs, dir);
-    REQUIRE(archive.ok());
-    std::string text;
-    VerifyRun(**archive, [&text](const Finding& finding) {
-      if (finding.kind != Finding::Kind::kGood) text += finding.text + "\n";
-    });
-    return text;
-  };
-  // This start makes room, and ends before the journal has heard of that.
-  run.fs.set_full("journal-");
-  grown.SetFree(run.options.keep_free_bytes - 8 * grown.image);
-  REQUIRE(run.Start().code() == Code::kResourceExhausted);
-  run.fs.KillProcess();
-  run.fs.set_full("");
-  run.fs.set_space(UINT64_MAX);
-  REQUIRE(grown.Images().front() != "000000");
-  CHECK_THAT(losses("state"), Catch::Matchers::Equals(""));
-  REQUIRE(BackUp(&run.fs, "state", "backup", [](uint64_t) {}).ok());
-  CHECK_THAT(losses("backup"), Catch::Matchers::Equals(""));
+bool HasFinding(TestRun& run, HealthFinding::Kind kind) {
+  const StatusReport status = run.Status();
+  return std::ranges::count(status.health, kind, &HealthFinding::kind) > 0;
+}
 
-  REQUIRE(WriteFileAtomic(&run.fs, "state/DELETED-v000012-r000012", "").ok());
+TEST_CASE("no deadline runs while an upload waits for disk space") {
+  TestRun run(2);
   REQUIRE(run.Start().ok());
-  REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));
-  run.End();
-  CHECK_THAT(losses("state"), Catch::Matchers::Equals(""));
+  run.JoinAll();
+  REQUIRE(run.Deliver("a", run.NextUpdate("a")).ok());
+  const TestUpdate b = run.NextUpdate("b");
+  run.fs.set_full("/b.");
+  // The worker retries for longer than the round's deadline of ten minutes.
+  for (int attempt = 0; attempt < 200; ++attempt) {
+    REQUIRE(run.Deliver("b", b).status().code() == Code::kResourceExhausted);
+    run.clock.Advance(absl::Seconds(5));
+    REQUIRE(run.Status().fragments[0].open_round == 1);
+  }
+  CHECK(HasFinding(run, HealthFinding::kDisk));
+  CHECK_FALSE(HasFinding(run, HealthFinding::kStuckWorker));
+  run.fs.set_full("");
+  REQUIRE(run.Deliver("b", b).ok());
+  REQUIRE(run.AwaitVersion(1).ok());
+  CHECK(run.digest() == CalmDigest(1));
+  CHECK_FALSE(HasFinding(run, HealthFinding::kDisk));
 }
 
 TEST_CASE("a start on a full disk waits, says so and goes on by itself") {

@@ -298,25 +298,15 @@ TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
   run.options.keep_free_bytes = 10'000'000;
   REQUIRE(run.Start().ok());
   run.JoinAll();
-  // No deletion could make up for this shortage.
   run.fs.set_space(run.fs.bytes_used() + 2000);
   run.clock.Advance(absl::Seconds(1));
   REQUIRE_FALSE(run.AwaitTrouble("keep.free_space").empty());
   CHECK(std::ranges::count(WholeVersions(run), 15) == 1);
-  while (RunArchive::Read(&run.fs, kStateDir)
-             .value()
-             ->state()
-             .kept.Has(15, kKeptPeriodically)) {
-    run.fs.set_space(run.fs.bytes_used() + run.options.keep_free_bytes);
-    run.clock.Advance(absl::Milliseconds(100));
-  }
   run.fs.set_space(UINT64_MAX);
   run.End();
   CHECK(std::ranges::count(WholeVersions(run), 8) == 1);
-  // With spread snapshots, the pin does not hold all of version 0.
-  CHECK(RollBack(&run.fs, kStateDir, 0, kNextLineage).status().code() ==
-        (run.options.spread_snapshots ? absl::StatusCode::kNotFound
-                                      : absl::StatusCode::kFailedPrecondition));
+  CHECK(absl::IsFailedPrecondition(
+      RollBack(&run.fs, kStateDir, 0, kNextLineage).status()));
   CHECK(RollBack(&run.fs, kStateDir, 8, kNextLineage).ok());
 }
 
@@ -364,6 +354,8 @@ TEST_CASE("a pin that would stall the run is refused with the figures") {
   const absl::Status refused = Keep(run, {.name = 3}).status();
   CHECK(absl::IsFailedPrecondition(refused));
   CHECK(absl::StrContains(refused.message(), "needs 10.1 MB to continue"));
+  // The run keeps this version anyway.
+  CHECK(Keep(run, {.name = 0}).ok());
 }
 
 TEST_CASE("verify, backup and the health name a kept model that is gone") {

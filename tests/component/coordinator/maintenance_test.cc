@@ -1,10 +1,13 @@
 // Backups, checks, exports and full disks must not cost a run its models.
+#include <algorithm>
 #include <future>
 #include <vector>
 
 #include "absl/strings/match.h"
 #include "coordinator/offline/lineage.h"
+#include "coordinator/offline/prune_disk.h"
 #include "coordinator/offline/run_copy.h"
+#include "coordinator/offline/run_room.h"
 #include "coordinator/store/journal_summary.h"
 #include "tests/component/coordinator/spread_run.h"
 
@@ -30,7 +33,7 @@ struct Keeping : SpreadRun {
     });
     answered.get_future().wait();
   }
-  // The pruner makes a pass for each snapshot that it writes, and one more. A
+  // That thread makes a pass for each snapshot that is due, and one more. A
   // pass has ended after three answers.
   void AwaitSnapshots() {
     for (uint32_t answer = 0; answer < 3 * (kParts + 1); ++answer)
@@ -46,11 +49,18 @@ struct Keeping : SpreadRun {
     }
   }
   size_t Kept() { return Archive()->state().kept.Promised().size(); }
-  std::string DeletionFinding() {
-    for (const HealthFinding& finding : Status().health) {
-      if (finding.kind == HealthFinding::kDeletedVersion) return finding.text;
-    }
-    return "";
+  bool Has(HealthFinding::Kind kind) {
+    const StatusReport status = Status();
+    return std::ranges::count(status.health, kind, &HealthFinding::kind) > 0;
+  }
+  // Deletes the models that only keep.every keeps, and returns their versions.
+  std::vector<uint64_t> Prune(bool dry_run = false) {
+    const auto archive = Archive();
+    std::vector<KeptModel> spared = archive->state().kept.All();
+    std::erase_if(spared, [](const KeptModel& kept) {
+      return kept.reasons == kKeptPeriodically;
+    });
+    return PruneDisk(*archive, spared, dry_run).value().deleted;
   }
 
   uint64_t wanted = 0;  // The free space that the next round needs.
@@ -58,76 +68,103 @@ struct Keeping : SpreadRun {
 
 constexpr uint64_t kShortage = 70'000;
 
-TEST_CASE("status names the models that a full disk has cost") {
+TEST_CASE("a full disk waits for prune, and deletes no kept model") {
   Keeping run;
   const size_t before = run.Kept();
-  // Files that no model needs meet the first shortage.
-  for (int i = 0; i < 2; ++i) {
-    CHECK(run.Kept() == before);
-    run.SetFree(run.wanted - kShortage);
+  // Files that no model needs meet the first shortages.
+  for (const uint64_t shortage : {kShortage, kShortage, kShortage / 10}) {
+    run.SetFree(run.wanted - shortage);
     run.LetPrunerWork();
   }
-  CHECK(run.Kept() < before);
-  CHECK(run.Kept() > 1);
-  CHECK(run.fs.FreeBytes(kStateDir).value() >= run.wanted);
-  run.End();
-  REQUIRE(run.Start().ok());
-  CHECK(
-      absl::StrContains(run.DeletionFinding(), "version 24 (round 6; every)"));
-  run.AwaitPruner(KeepRequest::kForgetLost);
-  CHECK(run.DeletionFinding().empty());
-}
-
-TEST_CASE("the pruner stops once a deletion has freed nothing") {
-  Keeping run;
-  const size_t before = run.Kept();
-  // As under a volume snapshot, the free space stays where it is.
-  run.fs.hook = [&](HookedFileSystem::Call call, const std::string&) {
-    if (call == HookedFileSystem::Call::kFreeBytes)
-      run.SetFree(run.wanted - kShortage);
-  };
-  run.LetPrunerWork();
-  CHECK(run.Kept() == before - 1);
   CHECK(absl::StrContains(run.AwaitTrouble(), "waiting for disk space"));
+  CHECK(run.Has(HealthFinding::kDisk));
+  CHECK(run.Kept() == before);
+  CHECK(run.Problems(kStateDir) == "");
+
+  const std::vector<uint64_t> doomed = run.Prune(/*dry_run=*/true);
+  CHECK(run.Kept() == before);
+  CHECK(run.Prune() == doomed);
+  CHECK(std::ranges::count(doomed, 24) == 1);
+  CHECK(run.Problems(kStateDir) == "");
+  run.clock.Advance(absl::Seconds(1));
+  REQUIRE(Eventually([&] { return !run.Has(HealthFinding::kDisk); }));
+  run.fs.set_space(UINT64_MAX);
+  run.Train(1);
+  // The journal now has what the marks have said.
+  REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));
+  CHECK_FALSE(run.Has(HealthFinding::kLostVersion));
+  CHECK(run.Problems(kStateDir) == "");
+}
+
+TEST_CASE("a prune of a stopped run on a full disk is no loss") {
+  Keeping run;
   run.End();
+  run.SetFree(0);
+  REQUIRE_FALSE(run.Prune().empty());
+  run.fs.set_space(UINT64_MAX);
+  CHECK(run.Problems(kStateDir) == "");
+  REQUIRE(BackUp(&run.fs, kStateDir, "backup", IgnoreProgress).ok());
+  CHECK(run.Problems("backup") == "");
+
+  REQUIRE(WriteFileAtomic(&run.fs, "state/DELETED-v000400-r000100", "").ok());
+  REQUIRE(run.Start().ok());
+  REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));
+  run.End();
+  CHECK(run.Problems(kStateDir) == "");
 }
 
-TEST_CASE("no model goes for a shortage that all of them cannot end") {
+TEST_CASE("another keep.every applies only to new models") {
   Keeping run;
-  const size_t before = run.Kept();
-  // The two newest snapshots must stay.
-  uint64_t files = 0;
-  for (const char* kind : {".theta", ".momentum", ".blob", ".upd"}) {
-    for (const std::string& file : run.FilesWith(kind))
-      files += ReadFile(&run.fs, file)->size();
-  }
-  run.SetFree(run.wanted - files * 9 / 10);
-  run.LetPrunerWork();
-  CHECK(run.Kept() == before);
-  CHECK_FALSE(run.FilesWith("f00-v000033.blob").empty());
+  run.End();
+  const uint64_t every = GENERATE(0, 7);
+  run.options.keep_every = every;
+  run.Begin();
+  run.Train(12);
+  run.End();
+  const KeptModels kept = run.Archive()->state().kept;
+  const auto has = [&kept](uint64_t round) {
+    return kept.Has(round * SpreadRun::kParts, kKeptPeriodically);
+  };
+  for (uint64_t round = 0; round <= 30; round += 6) CHECK(has(round));
+  CHECK_FALSE(has(36));
+  CHECK(has(35) == (every == 7));
+  CHECK(run.Problems(kStateDir) == "");
 }
 
-TEST_CASE("no model goes whose files have hard links") {
+TEST_CASE("a lower keep.last deletes none of the earlier snapshots") {
+  SpreadRun run;
+  run.options.spread_snapshots = false;
+  run.options.keep_images = 100;
+  run.Begin();
+  run.Train(17);
+  run.End();
+  run.options.keep_images = 2;
+  run.Begin();
+  run.Train(17);
+  run.End();
+  for (const char* name : {"v000004.theta", "v000008.theta"})
+    CHECK(run.FilesWith(name).size() == SpreadRun::kParts);
+  CHECK(run.FilesWith("v000020.theta").empty());
+  CHECK(run.Problems(kStateDir) == "");
+}
+
+TEST_CASE("a command's files must leave the run the room for its rounds") {
   Keeping run;
-  const size_t before = run.Kept();
-  run.fs.has_other_names = true;
-  run.SetFree(run.wanted - kShortage);
-  run.LetPrunerWork();
-  CHECK(run.Kept() == before);
+  const auto check = [&run](const std::string& state_dir, uint64_t bytes) {
+    return CheckRoomToWrite(&run.fs, "new/model", bytes,
+                            RoomOfRun(&run.fs, state_dir));
+  };
+  run.End();
+  run.SetFree(RoomToContinue(*run.Archive()) + 4100);
+  CHECK(check(kStateDir, 4100).ok());
+  CHECK(absl::StrContains(check(kStateDir, 4101).message(), "need 4.10 kB"));
+  CHECK(check("of-another-machine", 4101).ok());
+  const auto backup =
+      BackUp(&run.fs, kStateDir, "copy", IgnoreProgress, /*history=*/false);
+  CHECK(absl::EndsWith(backup.status().message(), "write to another disk"));
 }
 
-TEST_CASE("no model goes for the room of a round that is under way") {
-  Keeping run;
-  const size_t before = run.Kept();
-  run.OpenRound();
-  for (int i = 0; i < 3; ++i) {
-    run.SetFree(run.wanted - kShortage);
-    run.LetPrunerWork();
-  }
-  CHECK(run.Kept() == before);
-}
-
-TEST_CASE("damaged and temporary files go before any model") {
+TEST_CASE("damaged and temporary files go when the disk is full") {
   Keeping run;
   const size_t before = run.Kept();
   for (const char* name : {"state/images/f01-v000003.theta.broken",
@@ -263,6 +300,7 @@ TEST_CASE("the summary of a long run stops growing, and its totals hold",
   run.BeginAgainIn(kStateDir);
   run.Train(20);
   run.End();
+  REQUIRE(PruneDisk(*run.Archive(), {}, /*dry_run=*/false).ok());
   REQUIRE(run.FilesWith("-v000301.").empty());
   REQUIRE(run.fs.Remove("state/journal.summary").ok());
   REQUIRE(run.Start().ok());

@@ -41,13 +41,14 @@ struct SmallDiskRun : SpreadRun {
   uint64_t ModelBytes(Codec codec = Codec::kFp32) const {
     return PartFileBytes(codec, options.layout.elements);
   }
-  // As DiskNeed::least, on a file system without blocks.
+  // As DiskNeed::least, on a file system without blocks. It has room for the
+  // guards' model, whose fragments may be from two rounds.
   uint64_t LeastDisk() const {
     const Codec down = options.settings.codec_down;
     const uint64_t copies =
         1 + OuterStateLayout(options.policy.step.optimizer, down, 0).copies();
-    return workers.size() * ModelBytes(options.policy.codec_up) +
-           2 * ModelBytes(down) + 3 * copies * ModelBytes() +
+    return 3 * workers.size() * ModelBytes(options.policy.codec_up) +
+           3 * ModelBytes(down) + 5 * copies * ModelBytes() +
            kLastRound * 1500 * options.layout.fragments.size();
   }
 
@@ -66,7 +67,7 @@ struct SmallDiskRun : SpreadRun {
   bool Finishes(uint64_t round) {
     return Eventually([&] {
       DeliverRound(round);
-      // The pruner may wait five minutes for the space of a deletion.
+      // The coordinator looks at the free space again once time has passed.
       if (!coordinator->NotReady().empty()) clock.Advance(absl::Minutes(1));
       return std::ranges::all_of(Status().fragments, [&](const auto& fragment) {
         return fragment.version >= round;
@@ -100,7 +101,7 @@ TEST_CASE("a run on a small disk never waits for files that it may delete") {
   TrainOnSmallDisk(GENERATE(0, 5, 14, 23, 50));
 }
 
-TEST_CASE("a sudden shortage ends with a snapshot that frees the uploads") {
+TEST_CASE("a sudden shortage keeps the model that the guards trust") {
   const RoundForm form = GENERATE(RoundForm::kWhole, RoundForm::kPipelined);
   SmallDiskRun run(form, Codec::kFp32, Codec::kFp32);
   run.Pause(false);
@@ -112,10 +113,10 @@ TEST_CASE("a sudden shortage ends with a snapshot that frees the uploads") {
   run.fs.set_space(run.fs.bytes_used() + 3 * run.ModelBytes());
   run.clock.Advance(absl::Seconds(1));
   run.Pause(false);
+  REQUIRE_FALSE(run.AwaitTrouble("a round needs").empty());
+  CHECK(run.Archive()->versions().RestorableOf(0).contains(5));
+  run.fs.set_space(UINT64_MAX);
   REQUIRE(run.Finishes(7));
-  CHECK_FALSE(run.FilesWith("v000006.theta").empty());
-  // A salvage needs the changes, and the uploads have freed enough.
-  CHECK_FALSE(run.FilesWith("f00-v000001.blob").empty());
   run.End();
   CHECK_THAT(run.Problems(kStateDir), Catch::Matchers::Equals(""));
 }

@@ -33,9 +33,7 @@ class HookedFileSystem final : public FaultFileSystem {
  public:
   enum class Call { kCreateDirs, kSyncDir, kRename, kFreeBytes };
   std::function<void(Call call, const std::string& path)> hook;
-  std::atomic<bool> has_other_names = false;
 
-  bool HasOtherNames(const std::string&) override { return has_other_names; }
   absl::Status CreateDirs(const std::string& path) override {
     if (hook) hook(Call::kCreateDirs, path);
     return FaultFileSystem::CreateDirs(path);

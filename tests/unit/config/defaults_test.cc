@@ -173,13 +173,13 @@ TEST_CASE("a key that is deleted returns to the run's own default") {
         run.began().eval.tokens);
 }
 
-TEST_CASE("deleting a rule of retention leaves it as it was") {
+TEST_CASE("a deleted key of keep gets its default, as any other does") {
   StartedRun run(MinimalRun("keep: {last: 9}"));
-  run.Restart(MinimalRun("keep: {every: 3}"));
+  run.Restart(MinimalRun("keep: {last: 9, every: 3}"));
   const RunConfig config = run.Restart(MinimalRun());
-  CHECK(config.keep.last == 9);
-  CHECK(config.keep.every == 3);
-  CHECK_FALSE(config.keep.in_rounds);
+  CHECK(config.keep.last == 2);
+  CHECK(config.keep.every == run.began().keep.every);
+  CHECK(config.keep.in_rounds);
 }
 
 TEST_CASE("a key with a dot counts as its nested form does") {

@@ -16,8 +16,10 @@ class KeepingRun : public CoreRun {
  public:
   explicit KeepingRun(Cadence every = {}, size_t fragments = 1)
       : CoreRun(fragments) {
-    Record(EpochStarted{
-        .epoch = 2, .boot_nonce = "nonce002", .keep_every = every});
+    Record(EpochStarted{.epoch = 2,
+                        .boot_nonce = "nonce002",
+                        .keep_every = every,
+                        .keep_last = 2});
   }
   void Train(int rounds) {
     if (state.workers.empty()) {
@@ -61,13 +63,18 @@ class KeepingRun : public CoreRun {
   }
 };
 
-TEST_CASE("a full disk gives up the model with all sites before the best") {
-  const auto worth = [](uint32_t reasons) {
-    return KeptModel{{}, reasons}.Worth();
+TEST_CASE("the best is always a model that the run has") {
+  KeepingRun run;
+  run.Evaluate({4, 3});
+  const auto forget = [&run](uint64_t version) {
+    run.Do(KeepEvent{{{{version, {version}}, 0, kKeptForAnyReason}}});
   };
-  CHECK(worth(kKeptPeriodically) < worth(kKeptWithAllSites));
-  CHECK(worth(kKeptWithAllSites) < worth(kKeptAsBest));
-  CHECK(worth(kKeptWithAllSites | kKeptAsBest) == worth(kKeptAsBest));
+  REQUIRE(run.state.eval.value_or(EvalState()).version == 2);
+  forget(2);
+  run.Evaluate({1});
+  CHECK(run.state.kept.best.value_or(KeptModels::Best()).version == 1);
+  forget(1);
+  CHECK_FALSE(run.state.kept.best.has_value());
 }
 
 TEST_CASE("a cadence in rounds means the same for any number of fragments") {

@@ -29,6 +29,7 @@
 #include "coordinator/process/aggregator_process.h"
 #include "coordinator/process/store_session.h"
 #include "coordinator/server.h"
+#include "coordinator/serving_plan.h"
 
 namespace {
 
@@ -48,6 +49,7 @@ struct DaemonArguments {
   std::string config;
   bool accept = false;
   bool standby = false;
+  bool new_ca = false;
   bool aggregate = false;
   diloco::AggregatorFlags aggregator;
   std::string log_level = "info";
@@ -73,6 +75,8 @@ void DeclareFlags(CLI::App& app, DaemonArguments& a) {
       add_switch("--aggregator", a.aggregate,
                  "with a store: only validate and aggregate updates");
   aggregator->excludes(standby);
+  add_switch("--new-ca", a.new_ca,
+             "replace the CA if the run's recovery key is lost");
   add_text("--coordinator", "ADDR", a.aggregator.coordinator,
            "HOST:PORT that an aggregator works for");
   add_text("--name", "NAME", a.aggregator.name,
@@ -129,7 +133,8 @@ int Aggregate(diloco::AggregatorFlags flags, const std::string& config_path) {
   return 0;
 }
 
-int Coordinate(const std::string& config_path, bool accept, bool standby) {
+int Coordinate(const std::string& config_path, bool accept, bool standby,
+               bool new_ca) {
   using namespace diloco;
   SetLogComponent("coordinator");
   InstallShutdownHandler();
@@ -159,6 +164,11 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   if (loaded.ok())
     WatchDisk(loaded->config.state.dir, loaded->config.store.takeover_after);
   if (loaded.ok() && store != nullptr) {
+    // A process that could not serve must not claim the run, or stand by for
+    // it.
+    if (const absl::Status keys = UnlockKeys(loaded->config);
+        !keys.ok() && !(new_ca && absl::IsFailedPrecondition(keys)))
+      return CannotStart(keys);
     const absl::Status leads =
         WaitToLead(*store, loaded->config, {config_path, accept, standby});
     if (absl::IsCancelled(leads)) return 0;
@@ -176,6 +186,8 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   for (const std::string& warning : loaded->warnings) {
     DILOCO_LOG(WARNING) << warning;
   }
+  if (const absl::Status keys = UnlockKeys(loaded->config, new_ca); !keys.ok())
+    return CannotStart(keys);
   auto server = CoordinatorServer::Start(loaded->config, accept, store.get());
   if (!server.ok()) return CannotStart(server.status());
   NotifyReady();
@@ -239,5 +251,7 @@ int main(int argc, char** argv) {
     return Fail("diloco-coordinator: --config FILE is missing\n\n" +
                 HelpText(app));
   }
-  return Coordinate(a.config, a.accept, a.standby);
+  if (a.new_ca && a.standby)
+    return Fail("diloco-coordinator: a standby cannot use --new-ca");
+  return Coordinate(a.config, a.accept, a.standby, a.new_ca);
 }

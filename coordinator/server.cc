@@ -18,6 +18,7 @@
 #include "common/model/tokenizer_files.h"
 #include "common/model/transformers_model.h"
 #include "common/rpc/holding_server.h"
+#include "coordinator/access/recovery_key.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/stored_defaults.h"
@@ -81,6 +82,7 @@ absl::StatusOr<std::unique_ptr<AccessControl>> OpenAccess(
   }
   ASSIGN_OR_RETURN(auto access, AccessControl::Open(security, config.state.dir,
                                                     Clock::Real(), metrics));
+  RETURN_IF_ERROR(EncryptKeys(config.state.dir));
   RETURN_IF_ERROR(access->SetListenAddress(config.listen.control));
   return access;
 }
@@ -99,6 +101,8 @@ absl::Status InformStandbys(const RunConfig& config,
       WriteFileAtomic(fs, JoinPath(dir, kKeepCopy), DescribeKeep(config)));
   RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(dir, kReachCopy),
                                   Reach::Of(config, authority).ToText()));
+  // A run that has turned TLS off still has its keys.
+  RETURN_IF_ERROR(EncryptKeys(dir));
   return store.SaveFiles();
 }
 
@@ -287,6 +291,12 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
   if (access != nullptr && config.security.tls == TlsMode::kAuto) {
     DILOCO_LOG(INFO) << "to add a site, run `dilococtl invite NAME` in another "
                         "terminal; `dilococtl status` shows the run";
+    DILOCO_LOG(INFO) << DescribeRecoveryKey(config.state.dir);
+  }
+  if (access != nullptr && access->registry()->restored) {
+    DILOCO_LOG(INFO) << "the run was restored, so earlier keys and tokens work "
+                        "only after `dilococtl confirm`; `dilococtl "
+                        "identities` shows who waits";
   }
   return server;
 }

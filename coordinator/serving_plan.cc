@@ -2,15 +2,18 @@
 
 #include <cstdint>
 
+#include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
 #include "common/base/host_port.h"
+#include "common/base/logging.h"
 #include "common/base/quantities.h"
 #include "common/base/status_macros.h"
 #include "common/config/expand.h"
 #include "common/io/file_system.h"
 #include "common/rpc/server.h"
 #include "coordinator/access/access_control.h"
+#include "coordinator/access/recovery_key.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -20,6 +23,25 @@ std::vector<std::string> HostsToCertify(const RunConfig& config) {
   const std::string host = HostOfAddress(config.listen.control);
   if (host != "0.0.0.0" && host != "::") hosts.push_back(host);
   return hosts;
+}
+
+absl::Status UnlockKeys(const RunConfig& config, bool new_ca) {
+  if (config.security.tls == TlsMode::kOff) return absl::OkStatus();
+  // A backup must not get the keys in the clear.
+  RETURN_IF_ERROR(CheckMayGoOn(FileSystem::Posix(), config.state.dir));
+  absl::Status decrypted = DecryptKeys(config.state.dir);
+  if (!absl::IsFailedPrecondition(decrypted)) return decrypted;
+  if (!new_ca) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        decrypted.message(),
+        ". If that key is lost, start one coordinator once with --new-ca, and "
+        "invite every site again"));
+  }
+  RETURN_IF_ERROR(ReplaceKeys(config.state.dir));
+  DILOCO_LOG(WARNING) << "--new-ca has replaced the run's keys. Under `tls: "
+                         "auto`, each site must delete scratch/credentials, "
+                         "and needs a new invitation";
+  return absl::OkStatus();
 }
 
 absl::StatusOr<ServingPlan> PlanServing(const RunConfig& config,

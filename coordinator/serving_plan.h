@@ -1,4 +1,4 @@
-// Decides how this machine would serve a run, without changing anything. A
+// Decides how this machine would serve a run, without changing the run. A
 // start acts on the plan, and a standby makes it again while it waits, so the
 // two cannot disagree.
 #ifndef COORDINATOR_SERVING_PLAN_H_
@@ -27,6 +27,10 @@ struct ServingPlan {
 // Returns the hosts that the run's own CA certifies: security.hosts, and then
 // the host of listen.control unless that is a wildcard.
 std::vector<std::string> HostsToCertify(const RunConfig& config);
+
+// Decrypts the run's keys into state.dir, which PlanServing needs. If that
+// fails for want of the right recovery key, `new_ca` replaces them.
+absl::Status UnlockKeys(const RunConfig& config, bool new_ca = false);
 
 // `control` is the address to try, which is usually listen.control.
 absl::StatusOr<ServingPlan> PlanServing(const RunConfig& config,

@@ -250,8 +250,10 @@ absl::Status AccessControl::Authorise(const CertificateInfo& caller,
   // Another CA dates its certificates by rules of its own.
   if (config_.tls == TlsMode::kAuto)
     presented.issued = absl::ToUnixSeconds(caller.not_before);
-  RETURN_IF_ERROR(
-      registry()->Check(caller.name, presented, absl::ToUnixSeconds(now())));
+  const absl::Status admitted =
+      registry()->Check(caller.name, presented, absl::ToUnixSeconds(now()));
+  if (absl::IsUnavailable(admitted)) NoteWaiting(caller.name, presented);
+  RETURN_IF_ERROR(admitted);
   if ((RuleOf(method).roles & RoleNamed(caller.role)) == 0) {
     return absl::PermissionDeniedError(
         absl::StrCat(caller.name, " has the role ", caller.role,
@@ -262,6 +264,21 @@ absl::Status AccessControl::Authorise(const CertificateInfo& caller,
   Identity& seen = callers_[caller.name];
   if (presented.expires > seen.expires) seen = std::move(presented);
   return absl::OkStatus();
+}
+
+void AccessControl::NoteWaiting(const std::string& name,
+                                const Identity& presented) {
+  // The coordinator replaces its own operator's key, and never confirms it.
+  if (name == kLocalOperator && !authority_.ca.key.empty()) return;
+  {
+    MutexLock lock(&mu_);
+    const auto [entry, first] = waiting_.try_emplace(name, presented);
+    if (presented.issued > entry->second.issued) entry->second = presented;
+    if (!first) return;
+  }
+  DILOCO_LOG(WARNING) << name << " waits for your confirmation. Unless you "
+                      << "revoked or replaced it after the backup that was "
+                      << "restored, run `dilococtl confirm " << name << "`";
 }
 
 absl::Status AccessControl::CheckSecret(const std::string& secret) const {
@@ -309,7 +326,15 @@ absl::StatusOr<JoinToken> AccessControl::Invite(const Invitation& invitation,
   }
   JoinToken token = {authority_.root, RandomBytes(kTokenSecretBytes),
                      std::move(address)};
+  const int64_t seconds = absl::ToUnixSeconds(now());
+  if (!invitation.replaces)
+    RETURN_IF_ERROR(
+        RegistryWithCallers().CheckUnused(invitation.name, seconds));
   Registry changed = *registry();
+  for (auto& [hash, earlier] : changed.invitations) {
+    if (earlier.name == invitation.name && earlier.IsOpen(seconds))
+      earlier.cancelled = true;
+  }
   changed.invitations[HashOf(token.secret)] = invitation;
   RETURN_IF_ERROR(Commit(changed));
   return token;
@@ -421,6 +446,36 @@ absl::StatusOr<std::vector<std::string>> AccessControl::Revoke(
       "; the name is now barred, but check it with `dilococtl identities`"));
 }
 
+absl::StatusOr<std::set<std::string>> AccessControl::Confirm(
+    const std::string& name) {
+  MutexLock lock(&change_mu_);
+  Registry changed = *registry();
+  if (!changed.restored) return std::set<std::string>();
+  Registry all = RegistryWithCallers();
+  std::set<std::string> waited = all.Confirm(name);
+  changed.invitations = all.invitations;
+  changed.restored = all.restored;
+  changed.confirmed_names = all.confirmed_names;
+  for (const std::string& member : waited) {
+    const auto identity = all.identities.find(member);
+    if (identity == all.identities.end()) continue;
+    // An entry would pin a key that the operator's own CA may replace.
+    if (config_.tls != TlsMode::kFiles || changed.identities.contains(member)) {
+      changed.identities[member] = identity->second;
+    } else if (changed.restored) {
+      changed.confirmed_names.insert(member);
+    }
+  }
+  if (!name.empty() && waited.empty() && !all.identities.contains(name)) {
+    return absl::NotFoundError(absl::StrCat(
+        "nobody waits as ", name,
+        "; whoever enrolled after the backup appears in `dilococtl identities` "
+        "once it has called"));
+  }
+  RETURN_IF_ERROR(Commit(changed));
+  return waited;
+}
+
 std::shared_ptr<const Registry> AccessControl::registry() const {
   MutexLock lock(&mu_);
   return registry_;
@@ -429,6 +484,18 @@ std::shared_ptr<const Registry> AccessControl::registry() const {
 Registry AccessControl::RegistryWithCallers() const {
   Registry all = *registry();
   MutexLock lock(&mu_);
+  for (const auto& [name, seen] : waiting_) {
+    if (!all.restored || all.confirmed_names.contains(name)) continue;
+    const auto [entry, unknown] = all.identities.try_emplace(name, seen);
+    Identity& known = entry->second;
+    const bool newer =
+        !known.revoked && seen.key != known.key && seen.issued > known.issued;
+    if (!unknown && !newer) continue;
+    known.key = seen.key;
+    known.issued = seen.issued;
+    known.expires = seen.expires;
+    known.unconfirmed = true;
+  }
   for (const auto& [name, seen] : callers_) {
     Identity& known = all.identities.try_emplace(name, seen).first->second;
     // The caller may have renewed or enrolled again since the backup.

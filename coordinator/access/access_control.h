@@ -7,6 +7,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -53,7 +54,8 @@ class AccessControl {
   absl::StatusOr<Invitation> OpenInvitation(const std::string& secret) const;
 
   // Stores `invitation` and returns its token. An empty `address` means the
-  // first of security.hosts.
+  // first of security.hosts. A name in use is ALREADY_EXISTS, unless the
+  // invitation replaces it. The name's open tokens are then withdrawn.
   absl::StatusOr<JoinToken> Invite(const Invitation& invitation,
                                    std::string address);
   // Enrol and Renew return a certificate. Renew returns "" if the caller should
@@ -65,6 +67,10 @@ class AccessControl {
                                     const std::string& expected = "");
   absl::StatusOr<std::string> Renew(const CertificateInfo& caller);
   absl::StatusOr<std::vector<std::string>> Revoke(const std::string& name);
+  // After a restore, confirms a name or a pool, or everyone if `name` is empty.
+  // Of a name's keys, only the newest that is known or has called is confirmed.
+  // Returns the names that were waiting.
+  absl::StatusOr<std::set<std::string>> Confirm(const std::string& name);
 
   // Registers a callback for each name that Revoke withdraws. The callback must
   // not block. Call this before serving.
@@ -111,6 +117,7 @@ class AccessControl {
   absl::StatusOr<CertifiedKey> OperatorKey();
   absl::Status CheckRenewal(const Authority& renewed) const;
   void UseServer(const Authority& authority);
+  void NoteWaiting(const std::string& name, const Identity& presented);
   bool IsConnected(const std::string& name) const;
 
   const SecurityConfig config_;
@@ -139,6 +146,8 @@ class AccessControl {
   std::map<std::string, CertificateInfo> verified_ ABSL_GUARDED_BY(mu_);
   // The longest-lived certificate that each name was admitted with.
   std::map<std::string, Identity> callers_ ABSL_GUARDED_BY(mu_);
+  // The newest certificate of each name that has waited for confirmation.
+  std::map<std::string, Identity> waiting_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, Instant> last_call_ ABSL_GUARDED_BY(mu_);
 };
 

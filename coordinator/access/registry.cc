@@ -1,8 +1,10 @@
 #include "coordinator/access/registry.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/cause.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/protocol/worker_name.h"
@@ -15,6 +17,14 @@ template <typename... Parts>
 absl::Status NeedsInvitation(const Parts&... parts) {
   return absl::PermissionDeniedError(absl::StrCat(
       parts..., "; ask the operator for a new token (dilococtl invite)"));
+}
+
+absl::Status NeedsConfirmation(const std::string& name) {
+  return WithCause(
+      Cause::kRecovering,
+      absl::UnavailableError(absl::StrCat(
+          "the run was restored from a backup, and ", name,
+          " waits until the operator runs `dilococtl confirm ", name, "`")));
 }
 
 // The name or pool that `identity` was invited as. Null if the registry does
@@ -54,7 +64,66 @@ absl::Status Invitation::CheckOpen(int64_t now) const {
     return NeedsInvitation("the token expired at ",
                            UtcText(absl::FromUnixSeconds(expires)));
   }
+  return unconfirmed ? NeedsConfirmation(name) : absl::OkStatus();
+}
+
+absl::Status Registry::CheckUnused(const std::string& name, int64_t now) const {
+  const auto in_use = [&name](const char* why, const char* effect) {
+    return absl::AlreadyExistsError(absl::StrCat(
+        name, why, "; choose another name, or pass --replace, ", effect));
+  };
+  for (const auto& [member, identity] : identities) {
+    if (!identity.IsValid(now)) continue;
+    if (member == name) {
+      return in_use(" has enrolled already, and may be running",
+                    "whose token ends the present holder when it is used");
+    }
+    const std::string* const origin = InvitedAs(*this, identity);
+    if (origin != nullptr && *origin == name) {
+      return in_use(" is a pool with members",
+                    "which keeps them and withdraws the pool's earlier tokens");
+    }
+  }
+  for (const auto& [hash, invitation] : invitations) {
+    if (invitation.name == name && invitation.IsOpen(now))
+      return in_use(" has an open invitation", "which withdraws that one");
+  }
   return absl::OkStatus();
+}
+
+void Registry::AwaitConfirmation() {
+  restored = true;
+  confirmed_names.clear();
+  for (auto& [hash, invitation] : invitations) invitation.unconfirmed = true;
+  for (auto& [name, identity] : identities) identity.unconfirmed = true;
+}
+
+std::set<std::string> Registry::Confirm(const std::string& name) {
+  std::set<std::string> waited;
+  for (auto& [member, identity] : identities) {
+    // A likeness of names is not enough to confirm a key.
+    const std::string* const origin = InvitedAs(*this, identity);
+    if (!name.empty() && member != name &&
+        (origin == nullptr || *origin != name))
+      continue;
+    if (std::exchange(identity.unconfirmed, false) && !identity.revoked)
+      waited.insert(member);
+  }
+  for (auto& [hash, invitation] : invitations) {
+    if (!name.empty() && invitation.name != name) continue;
+    if (!std::exchange(invitation.unconfirmed, false) || invitation.cancelled ||
+        invitation.used >= invitation.uses)
+      continue;
+    // The name's holder may have spent this token after the backup.
+    if (invitation.uses == 1 && waited.contains(invitation.name))
+      invitation.cancelled = true;
+    waited.insert(invitation.name);
+  }
+  if (name.empty()) {
+    restored = false;
+    confirmed_names.clear();
+  }
+  return waited;
 }
 
 absl::StatusOr<std::string> Registry::Enrol(Identity wanted,
@@ -94,6 +163,15 @@ absl::StatusOr<std::string> Registry::Enrol(Identity wanted,
         absl::StrCat("the name ", name,
                      " belongs to a site; ask the operator for a token "
                      "with another name"));
+  }
+  // A pool's member may have taken the name since the invitation.
+  if (const auto holder = identities.find(name);
+      holder != identities.end() && holder->second.IsValid(now) &&
+      invitation.uses == 1 && !invitation.replaces) {
+    return absl::AlreadyExistsError(absl::StrCat(
+        "the name ", name,
+        " is in use; ask the operator for a token with another name, or from "
+        "`dilococtl invite --replace`"));
   }
   ++invitation.used;
   wanted.role = invitation.role;
@@ -160,9 +238,16 @@ absl::Status Registry::Check(const std::string& name, const Identity& presented,
     // A connection keeps the certificate that it was opened with.
     expires = std::max(expires, known.expires);
   }
-  if (now <= expires) return absl::OkStatus();
-  return NeedsInvitation("the certificate of ", name, " expired at ",
-                         UtcText(absl::FromUnixSeconds(expires)));
+  if (now > expires) {
+    return NeedsInvitation("the certificate of ", name, " expired at ",
+                           UtcText(absl::FromUnixSeconds(expires)));
+  }
+  if (!restored) return absl::OkStatus();
+  const bool confirmed =
+      found == identities.end()
+          ? confirmed_names.contains(name)
+          : found->second.key == presented.key && !found->second.unconfirmed;
+  return confirmed ? absl::OkStatus() : NeedsConfirmation(name);
 }
 
 }  // namespace diloco

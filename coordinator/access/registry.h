@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -20,10 +21,17 @@ struct Invitation {
   uint64_t uses = 1, used = 0;
   int64_t expires = 0;
   bool cancelled = false;
+  // The token may take its name from the present holder.
+  bool replaces = false;
+  bool unconfirmed = false;  // See Registry::AwaitConfirmation.
 
   bool operator==(const Invitation&) const = default;
 
-  // Fails if it is revoked, used up or expired.
+  // Returns whether it is neither revoked, used up nor expired.
+  bool IsOpen(int64_t now) const {
+    return !cancelled && used < uses && now < expires;
+  }
+  // Fails unless it is open and confirmed.
   absl::Status CheckOpen(int64_t now) const;
 };
 
@@ -41,8 +49,11 @@ struct Identity {
   // if it had been issued when the name was last revoked; 0 if it never was. A
   // new enrolment keeps this value.
   int64_t revoked_until = 0;
+  bool unconfirmed = false;  // See Registry::AwaitConfirmation.
 
   bool operator==(const Identity&) const = default;
+
+  bool IsValid(int64_t now) const { return !revoked && now <= expires; }
 };
 
 struct Registry {
@@ -50,7 +61,26 @@ struct Registry {
   std::map<std::string, Invitation> invitations;
   std::map<std::string, Identity> identities;  // The key is the name.
 
+  // While this is set, an unknown key needs confirmation too.
+  bool restored = false;
+  // These names are confirmed with any key, since the operator's own CA may
+  // replace their keys.
+  std::set<std::string> confirmed_names;
+
   bool operator==(const Registry&) const = default;
+
+  // Returns ALREADY_EXISTS if `name` has a valid certificate or an open token,
+  // or is a pool with valid members.
+  absl::Status CheckUnused(const std::string& name, int64_t now) const;
+
+  // A restored registry lacks the later revocations. After this call, Check and
+  // Enrol answer every earlier key and token with UNAVAILABLE and kRecovering,
+  // on which a worker waits.
+  void AwaitConfirmation();
+
+  // Confirms the keys and tokens of a name or a pool, or all of them if `name`
+  // is empty. Returns the names that were waiting.
+  std::set<std::string> Confirm(const std::string& name);
 
   // Spends one use of `wanted.invitation`, which must exist, and returns the
   // identity's name. `member` distinguishes the members of a pool, which is an
@@ -68,7 +98,7 @@ struct Registry {
   // own CA issued its certificate, or it enrolled after the backup that was
   // restored. An unknown key is accepted too if its certificate is newer than
   // all that the registry knows for the name, since it replaced them after such
-  // a backup.
+  // a backup. While `restored` is set, both need confirmation.
   absl::Status Check(const std::string& name, const Identity& presented,
                      int64_t now) const;
 };

@@ -11,10 +11,11 @@
 namespace diloco {
 
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Invitation, name, role, uses, used, expires,
-                                   cancelled)
+                                   cancelled, replaces, unconfirmed)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Identity, role, key, invitation, expires,
-                                   revoked, issued, revoked_until)
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Registry, invitations, identities)
+                                   revoked, issued, revoked_until, unconfirmed)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Registry, invitations, identities, restored,
+                                   confirmed_names)
 
 namespace {
 
@@ -39,10 +40,17 @@ absl::StatusOr<Registry> ReadRegistry(const std::string& path) {
       return absl::FailedPreconditionError(
           path + " has a newer format; update the coordinator");
     }
-    // Release 0.2.0 does not write these fields.
+    // Earlier releases do not write these fields.
+    json.emplace("restored", false);
+    json.emplace("confirmed_names", nlohmann::json::array());
+    for (nlohmann::json& invitation : json.at("invitations")) {
+      invitation.emplace("replaces", false);
+      invitation.emplace("unconfirmed", false);
+    }
     for (nlohmann::json& identity : json.at("identities")) {
       identity.emplace("issued", 0);
       identity.emplace("revoked_until", 0);
+      identity.emplace("unconfirmed", false);
     }
     CheckIntegers<int64_t>(json.at("identities"),
                            {"expires", "issued", "revoked_until"});

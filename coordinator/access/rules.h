@@ -64,6 +64,7 @@ inline constexpr AccessRule kAccessRules[] = {
     {"ChangeKept", kOperatorRole},
     {"Invite", kOperatorRole},
     {"Revoke", kOperatorRole},
+    {"Confirm", kOperatorRole},
     {"ListIdentities", kOperatorRole},
 };
 

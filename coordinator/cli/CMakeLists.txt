@@ -2,7 +2,7 @@
 diloco_library(coordinator_cli EXCLUDE main.cc
   PUBLIC common_base common_data common_io common_tensor common_model common_rpc coordinator_config coordinator_export coordinator_offline diloco_proto
          coordinator_history coordinator_plan coordinator_web nlohmann_json::nlohmann_json
-  PRIVATE common_flags coordinator_run_options
+  PRIVATE common_flags coordinator_access coordinator_run_options
   PRECOMPILED edge)
 
 # What `config init` writes.

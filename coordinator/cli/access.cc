@@ -75,26 +75,6 @@ absl::Status PrintIdentities(const Invocation& invocation,
   return absl::OkStatus();
 }
 
-// Returns a warning if the name of an invitation is in use, or "".
-std::string NameWarning(const v1::IdentityList& list,
-                        const v1::InviteRequest& request) {
-  std::string warning;
-  for (const auto& entry : list.identities()) {
-    if (entry.name() != request.name()) continue;
-    if (entry.state() == "enrolled" && entry.role() == "worker" &&
-        request.role() != "worker")
-      return "is the name of a site, so this token will be refused";
-    if (entry.state() == "enrolled" && request.uses() == 1)
-      return "has enrolled already, and may be running. Whoever uses this "
-             "token replaces it, and the present holder then exits";
-    if (entry.state() == "invited" && request.uses() == 1)
-      warning =
-          "has an open invitation already. If both tokens are used, the "
-          "later holder replaces the earlier one";
-  }
-  return warning;
-}
-
 absl::Status RunInvite(const Invocation& invocation) {
   uint64_t uses = 1;
   if (invocation.Has("uses")) {
@@ -125,11 +105,7 @@ absl::Status RunInvite(const Invocation& invocation) {
   request.set_uses(uses);
   request.set_valid_seconds(absl::ToInt64Seconds(valid));
   request.set_address(Printable(invocation.Get("address")));
-  const absl::StatusOr<v1::IdentityList> known =
-      CallAccess(invocation, &v1::Access::Stub::ListIdentities,
-                 v1::ListIdentitiesRequest());
-  // For any other failure, the error of Invite says more.
-  if (absl::IsDeadlineExceeded(known.status())) return known.status();
+  request.set_replace(invocation.Has("replace"));
   ASSIGN_OR_RETURN(const v1::InviteReply reply,
                    CallAccess(invocation, &v1::Access::Stub::Invite, request));
   absl::PrintF(
@@ -150,14 +126,6 @@ absl::Status RunInvite(const Invocation& invocation) {
                   request.role() == "worker" ? Printable(command)
                                              : "dilococtl login credentials");
   }
-  if (const std::string warning =
-          NameWarning(known.value_or(v1::IdentityList()), request);
-      !warning.empty()) {
-    absl::FPrintF(
-        stderr,
-        "warning: %s %s. Give each site and person a name of its own.\n",
-        request.name(), warning);
-  }
   return absl::OkStatus();
 }
 
@@ -166,6 +134,15 @@ absl::Status RunRevoke(const Invocation& invocation) {
   request.set_name(invocation.positional[0]);
   return PrintIdentities(
       invocation, CallAccess(invocation, &v1::Access::Stub::Revoke, request));
+}
+
+absl::Status RunConfirm(const Invocation& invocation) {
+  v1::ConfirmRequest request;
+  if (!invocation.positional.empty())
+    request.set_name(Printable(invocation.positional[0]));
+  request.set_all(invocation.Has("all"));
+  return PrintIdentities(
+      invocation, CallAccess(invocation, &v1::Access::Stub::Confirm, request));
 }
 
 absl::Status RunIdentities(const Invocation& invocation) {
@@ -243,11 +220,14 @@ CommandSpec InviteCommand() {
       {"expires", "TIME", "how long the token is valid (default: 24h)"},
       {"reusable", "TIME",
        "make a pool that any number of workers can join for TIME"},
+      {"replace", "", "allow a name in use, and withdraw its earlier tokens"},
       {"role", "ROLE", "worker (default), operator, viewer or aggregator"},
       {"address", "HOST:PORT",
        "where to connect (default: the first of security.hosts)"}};
   command.details =
-      "Enrolling under a name that exists replaces its certificate.\n";
+      "A name with a certificate, an open token or members needs --replace.\n"
+      "Its present holder exits when the new token is used. A pool keeps its\n"
+      "members.\n";
   command.example = "  dilococtl invite site-a\n";
   command.run = RunInvite;
   return command;
@@ -263,6 +243,23 @@ CommandSpec RevokeCommand() {
       "also\ncancels the pool's tokens; the other members stay.\n";
   command.example = "  dilococtl --credentials state/operator revoke site-a\n";
   command.run = RunRevoke;
+  return command;
+}
+
+CommandSpec ConfirmCommand() {
+  CommandSpec command;
+  command.name = "confirm";
+  command.summary = "admit a name or pool again after a restore";
+  command.positional = {"[NAME]"};
+  command.flags = {
+      {"all", "", "admit every key that this run has not revoked"}};
+  command.details =
+      "A backup does not know later revocations, so a restored run lets every\n"
+      "earlier key and token wait. Do not confirm a name that you revoked or\n"
+      "replaced after the backup: revoke it again, and then invite it.\n"
+      "Revoke it before you confirm its pool, and before --all.\n";
+  command.example = "  dilococtl confirm site-a\n";
+  command.run = RunConfirm;
   return command;
 }
 

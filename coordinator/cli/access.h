@@ -9,6 +9,7 @@ namespace diloco {
 
 CommandSpec InviteCommand();
 CommandSpec RevokeCommand();
+CommandSpec ConfirmCommand();
 CommandSpec IdentitiesCommand();
 CommandSpec LoginCommand();
 

@@ -3,10 +3,12 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/environment.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
+#include "coordinator/access/recovery_key.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
@@ -14,27 +16,31 @@
 #include "coordinator/cli/run_source.h"
 #include "coordinator/offline/in_store/store_backup.h"
 #include "coordinator/offline/run_copy.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
-absl::StatusOr<RunCopy> BackUpSource(const std::string& path,
+absl::StatusOr<RunCopy> BackUpSource(const RunSource& source,
                                      const std::string& out, bool history) {
   FileSystem* const fs = FileSystem::Posix();
-  // The mirror of a store holds keys. Beside the backup, the next attempt finds
-  // and removes what an interrupted one left.
-  const std::string mirror = WithoutSlash(out) + ".mirror";
-  RemoveLeftBeside(fs, mirror);
-  ASSIGN_OR_RETURN(
-      const auto source,
-      RunSource::Open(path, RunSource::kSecrets, NewNameBeside(fs, mirror)));
+  // An earlier release has not encrypted the keys. A new recovery key must go
+  // neither into a temporary mirror nor into a backup.
+  if (source.store() != nullptr
+          ? !Env(kRecoveryKeyVariable).empty()
+          : !fs->Exists(JoinPath(source.dir(), kBackupMark))) {
+    if (const absl::Status keys = EncryptKeys(source.dir()); !keys.ok()) {
+      DILOCO_LOG(WARNING) << "cannot encrypt the run's keys: "
+                          << keys.message();
+    }
+  }
   const CopyProgress progress;
-  if (source->store() == nullptr)
-    return BackUp(fs, source->dir(), out, progress.callback(), history);
+  if (source.store() == nullptr)
+    return BackUp(fs, source.dir(), out, progress.callback(), history);
   if (!history)
     return absl::InvalidArgumentError(
         "--no-history needs a run without a store; omit it");
-  return BackUpStore(*source->store()->mirror, out, progress.callback());
+  return BackUpStore(*source.store()->mirror, out, progress.callback());
 }
 
 absl::Status RunBackup(const Invocation& invocation) {
@@ -43,9 +49,24 @@ absl::Status RunBackup(const Invocation& invocation) {
     return absl::InvalidArgumentError(
         "backup needs --out DIR, a directory that does not exist yet");
   }
+  FileSystem* const fs = FileSystem::Posix();
+  // Beside the backup, the next attempt finds and removes the mirror of a store
+  // that an interrupted one left.
+  const std::string mirror = WithoutSlash(out) + ".mirror";
+  RemoveLeftBeside(fs, mirror);
+  ASSIGN_OR_RETURN(
+      const auto source,
+      RunSource::Open(invocation.positional[0], RunSource::kSecrets,
+                      NewNameBeside(fs, mirror)));
   ASSIGN_OR_RETURN(const RunCopy result,
-                   BackUpSource(invocation.positional[0], out,
-                                !invocation.Has("no-history")));
+                   BackUpSource(*source, out, !invocation.Has("no-history")));
+  const bool has_keys =
+      fs->Exists(JoinPath(out, EncryptedCopyOf(kFencingKeyFile)));
+  if (!has_keys && fs->Exists(JoinPath(out, kCaCertificateFile))) {
+    DILOCO_LOG(WARNING) << "the run has no recovery key yet, so this backup "
+                           "restores under a new CA; start the run's "
+                           "coordinator, and back up again";
+  }
   auto left_out = nlohmann::ordered_json::array();
   for (const RunCopy::LeftOut& file : result.left_out) {
     DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
@@ -78,6 +99,8 @@ absl::Status RunBackup(const Invocation& invocation) {
                 static_cast<unsigned long>(result.files),
                 FormatBytes(static_cast<double>(result.bytes)).c_str(),
                 complete ? "" : ", but INCOMPLETE");
+    if (has_keys)
+      std::printf("%s\n", DescribeRecoveryKey(source->state_dir()).c_str());
   }
   if (complete || !invocation.Has("strict")) return absl::OkStatus();
   return absl::DataLossError(absl::StrCat(
@@ -99,8 +122,8 @@ CommandSpec BackupCommand() {
   command.details =
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"
-      "are removed. To run from a backup, use restore. With TLS, a backup\n"
-      "holds the run's private keys.\n"
+      "are removed. To run from a backup, use restore. The run's keys are\n"
+      "encrypted with DIR/recovery.key, which the backup does not hold.\n"
       "\n"
       "Write it to another disk. On the run's own disk, the backup is refused\n"
       "or stops as soon as it would leave too little room for the run.\n";

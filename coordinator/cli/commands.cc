@@ -62,8 +62,8 @@ std::vector<CommandSpec> AllCommands() {
   add("reading a run's state",
       {InspectCommand(), VerifyCommand(), HistoryCommand(), LedgerCommand()});
   add("backups and repairs",
-      {BackupCommand(), RestoreCommand(), RollbackCommand(), RepairCommand(),
-       PruneCommand()});
+      {BackupCommand(), RestoreCommand(), ConfirmCommand(), RollbackCommand(),
+       RepairCommand(), PruneCommand()});
   return all;
 }
 

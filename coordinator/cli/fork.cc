@@ -33,9 +33,23 @@
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/start/fork_plan.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
+
+absl::StatusOr<AccessCopy> AccessOfFork(const RunSource& trunk) {
+  AccessCopy::Source source;
+  source.dir = trunk.dir();
+  source.recovery_key_dir = trunk.state_dir();
+  if (!FileSystem::Posix()->Exists(JoinPath(trunk.dir(), kBackupMark)))
+    source.current = trunk.dir();
+  ASSIGN_OR_RETURN(AccessCopy access, AccessCopy::Read(source));
+  if (!access.locks_out_operators()) return access;
+  return absl::FailedPreconditionError(
+      "a backup does not know later revocations; restore it with dilococtl "
+      "restore --confirm, and fork the result");
+}
 
 // Leads the store of the new run; null if it has none.
 absl::StatusOr<std::unique_ptr<StoreRun>> LeadNewStore(
@@ -252,8 +266,9 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   target.write_inputs = [&](const std::string& dir) {
     return WriteInputs(request, config, dir);
   };
-  target.with_credentials =
-      request.continues && config.security.tls != TlsMode::kOff;
+  if (request.continues && config.security.tls != TlsMode::kOff) {
+    ASSIGN_OR_RETURN(target.access, AccessOfFork(*source));
+  }
   ASSIGN_OR_RETURN(const std::unique_ptr<StoreRun> store,
                    LeadNewStore(invocation.Get("config")));
   if (store != nullptr) target.store = store->leadership.get();
@@ -263,6 +278,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());
   PrintPlan(invocation, plan, version, &created);
+  std::fputs(target.access.Advice(config.state.dir).c_str(), stderr);
   return absl::OkStatus();
 }
 

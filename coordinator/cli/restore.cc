@@ -10,7 +10,9 @@
 #include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/progress.h"
 #include "coordinator/cli/run_file.h"
+#include "coordinator/cli/run_source.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/offline/access_copy.h"
 #include "coordinator/offline/in_store/store_backup.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/store/journal_summary.h"
@@ -20,7 +22,8 @@ namespace diloco {
 namespace {
 
 absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
-                                              const StoreSection& section) {
+                                              const StoreSection& section,
+                                              const AccessCopy& access) {
   const std::string& backup = invocation.positional[0];
   if (invocation.Has("accept-loss")) {
     return absl::InvalidArgumentError(
@@ -45,15 +48,42 @@ absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
   const CopyProgress progress;
   return RestoreIntoStore(
       backup, *store, [&store] { return store->LeadIfIdle(); },
-      /*lineage=*/"", progress.callback());
+      /*lineage=*/"", progress.callback(), access);
 }
 
 absl::StatusOr<LineageStarted> RestoreToDirectory(const Invocation& invocation,
-                                                  const std::string& out) {
+                                                  const std::string& out,
+                                                  const AccessCopy& access) {
   const CopyProgress progress;
   return RestoreBackup(FileSystem::Posix(), invocation.positional[0], out,
                        /*lineage=*/"", invocation.Has("accept-loss"),
-                       progress.callback());
+                       progress.callback(), access);
+}
+
+absl::StatusOr<AccessCopy> AccessOfRestore(const Invocation& invocation) {
+  AccessCopy::Source source;
+  source.dir = source.recovery_key_dir = invocation.positional[0];
+  source.keep_recovery_key = true;
+  source.confirmed = invocation.GetAll("confirm");
+  for (const std::string& name : source.confirmed)
+    RETURN_IF_ERROR(ValidateName("--confirm", name));
+  std::unique_ptr<RunSource> old_run;
+  if (const std::string path = invocation.Get("access-from"); !path.empty()) {
+    source.current = source.recovery_key_dir = path;
+    // A store's cache is read as it is, because the store may be lost.
+    if (!FileSystem::Posix()->List(path).ok()) {
+      ASSIGN_OR_RETURN(old_run, RunSource::Open(path, RunSource::kSecrets));
+      source.current = old_run->dir();
+      source.recovery_key_dir = old_run->state_dir();
+    }
+  }
+  ASSIGN_OR_RETURN(AccessCopy access, AccessCopy::Read(source));
+  if (!access.locks_out_operators()) return access;
+  return absl::FailedPreconditionError(
+      "a backup does not know later revocations, and this run cannot issue "
+      "credentials to its operator; pass --confirm with the name of an "
+      "operator whose certificate you have not revoked, or --access-from with "
+      "the old state directory");
 }
 
 absl::Status RunRestore(const Invocation& invocation) {
@@ -69,25 +99,19 @@ absl::Status RunRestore(const Invocation& invocation) {
                                               invocation.Get("config")));
   }
   const std::string& out = target.state_dir;
+  ASSIGN_OR_RETURN(const AccessCopy access, AccessOfRestore(invocation));
   const NewOwner owner(out);
   ASSIGN_OR_RETURN(const LineageStarted fact,
                    target.store.url.empty()
-                       ? RestoreToDirectory(invocation, out)
-                       : RestoreToStore(invocation, target));
+                       ? RestoreToDirectory(invocation, out, access)
+                       : RestoreToStore(invocation, target, access));
   RETURN_IF_ERROR(owner.Apply());
   PrintLineage(invocation, target.store.url.empty() ? out : target.store.url,
                fact);
   std::fputs(
-      "Settings, evictions and data positions are those of the backup. Running "
-      "workers rejoin by themselves.\n",
+      "Settings, evictions and data positions are those of the backup.\n",
       stderr);
-  if (FileSystem::Posix()->Exists(JoinPath(out, "security"))) {
-    std::fputs(
-        "warning: keys that were revoked or replaced after the backup work "
-        "again, and so do tokens that were spent. Repeat `dilococtl revoke` "
-        "for them, and replace tokens that were made since.\n",
-        stderr);
-  }
+  std::fputs(access.Advice(out).c_str(), stderr);
   return absl::OkStatus();
 }
 
@@ -101,11 +125,19 @@ CommandSpec RestoreCommand() {
   command.flags = {
       {"out", "DIR", "output directory; new or empty"},
       {"config", "FILE", "restore to this run file's store or state.dir"},
+      {"access-from", "DIR", "take keys and revocations from the old state"},
+      {"confirm", "NAME", "with `tls: files`: admit this operator at once",
+       true},
       {"accept-loss", "", "drop the journal from the first damage onwards"}};
   command.details =
       "Stop the old coordinator first. The run gets a new lineage, so workers\n"
       "discard their state and download the model again. Updates of an open\n"
       "round are dropped.\n"
+      "\n"
+      "With TLS, give the run's last state directory, or the run file of its\n"
+      "store, as --access-from. If both are lost, set DILOCO_RECOVERY_KEY.\n"
+      "The sites then wait for dilococtl confirm. Without the recovery key,\n"
+      "the run gets a new CA, and every site needs a new invitation.\n"
       "\n"
       "A run in a store needs --config, with an empty prefix in store.url and\n"
       "an empty state.dir. After an interruption, repeat the command.\n"

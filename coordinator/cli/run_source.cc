@@ -20,7 +20,7 @@ absl::StatusOr<std::unique_ptr<RunSource>> RunSource::Open(
     const std::string& path, Need need, const std::string& temporary) {
   FileSystem* const fs = FileSystem::Posix();
   std::unique_ptr<RunSource> source(new RunSource);
-  source->dir_ = path;
+  source->dir_ = source->state_dir_ = path;
   StoreSection section;
   std::error_code failed;
   if (std::filesystem::is_regular_file(path, failed)) {
@@ -29,7 +29,7 @@ absl::StatusOr<std::unique_ptr<RunSource>> RunSource::Open(
     if (!read.ok() && !path.ends_with(".yaml") && !path.ends_with(".yml"))
       return source;
     ASSIGN_OR_RETURN(section, read);
-    source->dir_ = section.state_dir;
+    source->dir_ = source->state_dir_ = section.state_dir;
   } else if (need != kJournal || MissingEarlyRecords(fs, path) > 0) {
     ASSIGN_OR_RETURN(const std::optional<StoreLocation> location,
                      StoreOfStateDir(fs, path));

@@ -29,6 +29,8 @@ class RunSource {
 
   // Returns the state directory or the temporary mirror.
   const std::string& dir() const { return dir_; }
+  // Returns the state directory, also if dir() is a mirror.
+  const std::string& state_dir() const { return state_dir_; }
   // Returns null unless dir() is a temporary mirror.
   StoreRun* store() const { return store_.get(); }
   // Returns the objects of a run in a store, or of its backup. Returns null for
@@ -40,7 +42,7 @@ class RunSource {
  private:
   RunSource() = default;
 
-  std::string dir_;
+  std::string dir_, state_dir_;
   bool temporary_ = false;
   std::unique_ptr<StoreRun> store_;
   std::unique_ptr<Bucket> backup_;

@@ -208,17 +208,11 @@ absl::Status BeginAt(RunArchive& archive, const ModelVersion& model,
 
 // Returns the record of a restore, without its model.
 LineageStarted RecordOfRestore(const RunArchive& archive,
-                               const std::string& backup,
                                const std::string& lineage) {
   const State& state = archive.state();
   LineageStarted fact;
   fact.lineage = GivenOrNew(lineage, state);
   fact.reason = absl::StrCat("restored from a backup", Dropped(state));
-  // In the journal, so that the page and the history say it too.
-  if (archive.fs()->Exists(JoinPath(backup, "security"))) {
-    absl::StrAppend(&fact.reason,
-                    "; revocations made after the backup are undone");
-  }
   fact.progress_floor = state.settings.progress_floor;
   return fact;
 }
@@ -350,11 +344,10 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
 }
 
 absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
-                                                const std::string& backup,
                                                 const std::string& lineage,
                                                 Bucket* objects) {
   const State& state = archive.state();
-  LineageStarted fact = RecordOfRestore(archive, backup, lineage);
+  LineageStarted fact = RecordOfRestore(archive, lineage);
   if (state.newest.version != ThetaVersion(state)) {
     ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(archive, objects));
     LineageStarted whole = fact;
@@ -381,7 +374,7 @@ absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
 absl::StatusOr<LineageStarted> RestoreBackup(
     FileSystem* fs, const std::string& backup, const std::string& out,
     const std::string& lineage, bool accept_loss,
-    const std::function<void(uint64_t)>& progress) {
+    const std::function<void(uint64_t)>& progress, const AccessCopy& access) {
   if (!IsVacant(fs, out)) {
     return absl::AlreadyExistsError(absl::StrCat(
         out,
@@ -391,13 +384,14 @@ absl::StatusOr<LineageStarted> RestoreBackup(
   LineageStarted fact;
   const auto finish = [&](const std::string& dir,
                           const RunCopy& copy) -> absl::Status {
+    RETURN_IF_ERROR(access.WriteTo(dir));
     ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                      RunArchive::Read(fs, dir));
     if (!accept_loss) {
-      ASSIGN_OR_RETURN(fact, LineageOfRestore(*archive, backup, lineage));
+      ASSIGN_OR_RETURN(fact, LineageOfRestore(*archive, lineage));
       return AppendToJournal(fs, dir, {fact});
     }
-    fact = RecordOfRestore(*archive, backup, lineage);
+    fact = RecordOfRestore(*archive, lineage);
     if (!copy.damage.ok() || HasLostItsEnd(*archive, backup))
       absl::StrAppend(&fact.reason, "; the journal is lost after record ",
                       copy.records);
@@ -511,8 +505,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
     RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(dir, kSettingsFile),
                                     target.settings_text));
     if (target.write_inputs) RETURN_IF_ERROR(target.write_inputs(dir));
-    if (target.with_credentials)
-      RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
+    RETURN_IF_ERROR(target.access.WriteTo(dir));
     std::vector<Fact> records = {created};
     records.insert(records.end(), target.records.begin(), target.records.end());
     return AppendToJournal(fs, dir, records, target.store);

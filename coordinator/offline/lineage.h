@@ -14,6 +14,7 @@
 #include "common/model/fragments.h"
 #include "common/tensor/codec.h"
 #include "coordinator/core/facts.h"
+#include "coordinator/offline/access_copy.h"
 #include "coordinator/versions/whole_models.h"
 
 namespace diloco {
@@ -44,18 +45,18 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
 // version. Updates of a round that was open or folding are dropped. With
 // `accept_loss`, so are damaged files and what is behind damage of the journal,
 // and the lineage begins at the newest whole model that is left. The fact's
-// reason says so.
+// reason says so. The keys and identities come from `access`.
 absl::StatusOr<LineageStarted> RestoreBackup(
     FileSystem* fs, const std::string& backup, const std::string& out,
     const std::string& lineage, bool accept_loss,
-    const std::function<void(uint64_t bytes)>& progress);
+    const std::function<void(uint64_t bytes)>& progress,
+    const AccessCopy& access = AccessCopy());
 
 // The record with which a restored run continues from the newest version of
-// `archive`, which is `backup` or a copy of it.
+// `archive`, which is a backup or a copy of one.
 // The lineage begins at the newest whole model. `objects` holds the versions of
 // a store's backup.
 absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
-                                                const std::string& backup,
                                                 const std::string& lineage,
                                                 Bucket* objects = nullptr);
 
@@ -79,8 +80,8 @@ struct ForkTarget {
   Leadership* store = nullptr;
   std::vector<uint64_t> trained_files;  // These two go into RunCreated.
   bool whole_rounds = false;
-  std::vector<Fact> records;      // They follow RunCreated in the same commit.
-  bool with_credentials = false;  // The fork gets the run's CA and enrolments.
+  std::vector<Fact> records;  // They follow RunCreated in the same commit.
+  AccessCopy access;  // The CA and the enrolments that the fork gets, if any.
   // If set, it adds files to the new directory before that holds a run.
   std::function<absl::Status(const std::string& dir)> write_inputs;
 };

@@ -12,7 +12,7 @@
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
-#include "common/security/credentials.h"
+#include "coordinator/offline/access_copy.h"
 #include "coordinator/offline/copy.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
@@ -242,22 +242,6 @@ absl::Status CopyInputs(FileSystem* fs, const std::string& state_dir,
   return absl::OkStatus();
 }
 
-absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
-                              const std::string& to) {
-  for (const char* dir : {"security", "operator"}) {
-    if (!fs->Exists(JoinPath(from, dir))) continue;
-    ASSIGN_OR_RETURN(const auto names, fs->List(JoinPath(from, dir)));
-    for (const std::string& name : names) {
-      if (name.starts_with('.')) continue;
-      const std::string path = JoinPath(dir, name);
-      ASSIGN_OR_RETURN(const std::string content,
-                       ReadFile(fs, JoinPath(from, path)));
-      RETURN_IF_ERROR(WritePrivateFile(JoinPath(to, path), content));
-    }
-  }
-  return absl::OkStatus();
-}
-
 absl::Status CheckOutside(FileSystem* fs, const std::string& out) {
   for (std::string dir = DirName(out);; dir = DirName(dir)) {
     for (const std::string& name :
@@ -313,7 +297,6 @@ absl::StatusOr<RunCopy> CopyRun(
     TreeCopy copy(fs, state_dir, dir, progress);
     ASSIGN_OR_RETURN(RunCopy result,
                      CopyFiles(fs, state_dir, dir, options, copy));
-    RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
     // First, as a run with losses may have to go back to be whole.
     RETURN_IF_ERROR(finish(dir, result));
     const bool is_backup = !options.mark.empty();
@@ -361,9 +344,10 @@ absl::StatusOr<RunCopy> BackUp(FileSystem* fs, const std::string& state_dir,
   options.mark =
       absl::StrCat("A backup of ", state_dir,
                    ": dilococtl restore makes a state directory of it.\n");
-  return CopyRun(
-      fs, state_dir, out, options, progress,
-      [](const std::string&, const RunCopy&) { return absl::OkStatus(); });
+  return CopyRun(fs, state_dir, out, options, progress,
+                 [&](const std::string& dir, const RunCopy&) {
+                   return BackUpAccess(fs, state_dir, dir);
+                 });
 }
 
 }  // namespace diloco

@@ -66,9 +66,6 @@ absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy);
 // The settings, and the files that the run file names.
 absl::Status CopyInputs(FileSystem* fs, const std::string& state_dir,
                         TreeCopy& copy);
-// Keys, identities and audit logs, which only their owner may read.
-absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
-                              const std::string& to);
 
 // Copies the journal up to its newest whole record, and every file that it
 // names and that is there, to `out`, which must not exist; appears under that

@@ -53,6 +53,7 @@ absl::Status StandbyCheck::CheckMachine() {
   // Until a leader has said where it listens, it may hold the same port.
   if (!leader.has_value() || MayHoldPort(*leader, config_))
     control = ReplacePort(control, 0);
+  RETURN_IF_ERROR(UnlockKeys(config_));
   ASSIGN_OR_RETURN(const ServingPlan plan, PlanServing(config_, control));
   if (const std::optional<Authority>& tls = plan.authority) {
     expires_ =

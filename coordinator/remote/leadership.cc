@@ -417,6 +417,7 @@ absl::Status Leadership::SaveFiles(const std::vector<std::string>& names) {
         stored[copy.path()] = copy.sha256();
     }
   }
+  std::erase_if(files, IsSecretKey);
   v1::JournalGroup group;
   for (const std::string& file : files) {
     ASSIGN_OR_RETURN(const std::string content,

@@ -69,6 +69,7 @@ class Leadership {
   // Repeats `attempt` through an outage of the store. CANCELLED after a stop.
   absl::Status Patiently(absl::FunctionRef<absl::Status()> attempt);
   // Copies these files and directories of the state directory to the store.
+  // A secret key is never copied, and counts as deleted.
   absl::Status SaveFiles(const std::vector<std::string>& names);
 
   // Returns whether this leader has been unable to find out whether it still
@@ -153,6 +154,11 @@ class Leadership {
   std::string own_trouble_ ABSL_GUARDED_BY(mu_);
   Instant own_trouble_since_ ABSL_GUARDED_BY(mu_);
 };
+
+// Returns whether a path below a state directory is that of a key in the clear.
+inline bool IsSecretKey(const std::string& path) {
+  return path.starts_with("security/") && path.ends_with(".key");
+}
 
 // Whether a failure is the store's and may pass, as after a change of keys.
 bool IsStoreOutage(const absl::Status& status);

@@ -9,6 +9,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/bucket/s3_bucket.h"
+#include "coordinator/remote/object_names.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/store/state_dir.h"
 
@@ -89,12 +90,21 @@ absl::Status StoreRun::LeadIfIdle() {
 }
 
 absl::Status StoreRun::SaveFiles() {
-  return leadership->Patiently([this] {
+  const v1::JournalPoint before = mirror->log().end();
+  // Earlier releases stored the keys in the clear. Naming them deletes them.
+  RETURN_IF_ERROR(leadership->Patiently([this] {
     return leadership->SaveFiles({kSettingsFile, kRunFileSettings, kKeepCopy,
                                   kReachCopy, "inputs", kRegistryCopy,
                                   "security/ca.crt", "security/ca.key",
-                                  "security/fencing.key"});
-  });
+                                  "security/ca.key.enc", "security/fencing.key",
+                                  "security/fencing.key.enc"});
+  }));
+  for (const v1::StoredCopy& copy : before.files()) {
+    if (!IsSecretKey(copy.path()) || copy.sha256().empty()) continue;
+    // The journal's keeper deletes the object later if this fails.
+    bucket->Remove({CopyObject(copy.sha256(), copy.serial())}).IgnoreError();
+  }
+  return absl::OkStatus();
 }
 
 }  // namespace diloco

@@ -27,7 +27,8 @@ struct StoreRun {
   // Makes a tool the run's leader. FAILED_PRECONDITION if a coordinator leads
   // the run.
   absl::Status LeadIfIdle();
-  // Copies the settings, inputs and identities that a successor needs.
+  // Copies the settings, inputs, identities and encrypted keys that a successor
+  // needs.
   absl::Status SaveFiles();
 
   std::unique_ptr<Bucket> bucket;

@@ -70,7 +70,8 @@ absl::StatusOr<v1::InviteReply> Serve(AccessControl& access, const Gate&,
                    access.Invite({.name = request.name(),
                                   .role = request.role(),
                                   .uses = request.uses(),
-                                  .expires = absl::ToUnixSeconds(expires)},
+                                  .expires = absl::ToUnixSeconds(expires),
+                                  .replaces = request.replace()},
                                  request.address()));
   v1::InviteReply reply;
   reply.set_token(EncodeToken(token));
@@ -91,19 +92,31 @@ absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
 }
 
 absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
+                                       const v1::ConfirmRequest& request) {
+  if (request.name().empty() != request.all())
+    return absl::InvalidArgumentError("confirm needs either NAME or --all");
+  ASSIGN_OR_RETURN(const auto names, access.Confirm(request.name()));
+  v1::IdentityList list;
+  for (const std::string& name : names)
+    FillEntry(name, "", "confirmed", 0, list.add_identities());
+  return list;
+}
+
+absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
                                        const v1::ListIdentitiesRequest&) {
   const Registry registry = access.RegistryWithCallers();
   const int64_t now = absl::ToUnixSeconds(access.now());
   v1::IdentityList list;
   for (const auto& [name, identity] : registry.identities) {
-    const char* state = identity.expires < now ? "expired" : "enrolled";
+    const char* state = identity.unconfirmed ? "waiting" : "enrolled";
+    if (identity.expires < now) state = "expired";
     FillEntry(name, identity.role, identity.revoked ? "revoked" : state,
               identity.expires, list.add_identities());
   }
   for (const auto& [hash, open] : registry.invitations) {
-    if (!open.CheckOpen(now).ok()) continue;
-    FillEntry(open.name, open.role, "invited", open.expires,
-              list.add_identities());
+    if (!open.IsOpen(now)) continue;
+    FillEntry(open.name, open.role, open.unconfirmed ? "waiting" : "invited",
+              open.expires, list.add_identities());
   }
   return list;
 }
@@ -186,6 +199,12 @@ grpc::ServerUnaryReactor* AccessService::Revoke(
     grpc::CallbackServerContext* context, const v1::RevokeRequest* request,
     v1::IdentityList* response) {
   return Handle(context, "Revoke", *request, response);
+}
+
+grpc::ServerUnaryReactor* AccessService::Confirm(
+    grpc::CallbackServerContext* context, const v1::ConfirmRequest* request,
+    v1::IdentityList* response) {
+  return Handle(context, "Confirm", *request, response);
 }
 
 grpc::ServerUnaryReactor* AccessService::ListIdentities(

@@ -28,6 +28,9 @@ class AccessService final : public v1::Access::CallbackService {
   grpc::ServerUnaryReactor* Revoke(grpc::CallbackServerContext* context,
                                    const v1::RevokeRequest* request,
                                    v1::IdentityList* response) override;
+  grpc::ServerUnaryReactor* Confirm(grpc::CallbackServerContext* context,
+                                    const v1::ConfirmRequest* request,
+                                    v1::IdentityList* response) override;
   grpc::ServerUnaryReactor* ListIdentities(
       grpc::CallbackServerContext* context,
       const v1::ListIdentitiesRequest* request,

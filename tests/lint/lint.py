@@ -75,7 +75,8 @@ MAY_INCLUDE = {
         "common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/offline": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote",
-        "coordinator/offline/in_store", "coordinator/versions", "coordinator/history"],
+        "coordinator/offline/in_store", "coordinator/versions", "coordinator/history",
+        "coordinator/access"],
     "coordinator/service": COMMON + [
         "coordinator/api",
         "coordinator/remote", "coordinator/core", "coordinator/store", "coordinator/runtime",
@@ -88,7 +89,7 @@ MAY_INCLUDE = {
         "coordinator/start", "coordinator/aggregate", "coordinator/config", "coordinator/core",
         "coordinator/store", "coordinator/remote", "coordinator/offline/in_store", "coordinator/versions",
         "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web",
-        "coordinator/plan"],
+        "coordinator/plan", "coordinator/access"],
     "coordinator/plan": COMMON_NO_RPC + [
         "coordinator/aggregate", "coordinator/config", "coordinator/core"],
     "coordinator/config": COMMON_NO_RPC + ["coordinator/core", "coordinator/aggregate", "coordinator/store"],

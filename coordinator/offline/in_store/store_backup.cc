@@ -215,7 +215,7 @@ absl::StatusOr<RunCopy> WriteStoreBackup(
   RETURN_IF_ERROR(CopyJournal(*archive, copy));
   RETURN_IF_ERROR(CopyInputs(fs, options.dir, copy));
   RETURN_IF_ERROR(copy.Sync());
-  RETURN_IF_ERROR(CopyPrivateFiles(fs, options.dir, dir));
+  RETURN_IF_ERROR(BackUpAccess(fs, options.dir, dir));
   RunCopy result;
   ASSIGN_OR_RETURN(result.left_out,
                    DownloadVersions(mirror, *archive, dir, progress));
@@ -272,15 +272,16 @@ absl::Status UploadVersions(const RunArchive& backup, Leadership& store,
       [&] { return CopyPrunedMarks(objects, store.bucket()); });
 }
 
-absl::Status UploadSmallFiles(const RunArchive& backup, StoreRun& store) {
+absl::Status UploadSmallFiles(const RunArchive& backup,
+                              const AccessCopy& access, StoreRun& store) {
   FileSystem* const fs = backup.fs();
   const std::string& dir = store.mirror->options().dir;
   // A failed start may have left these files in the directory.
-  for (const char* name : {"inputs", kRunFileSettings, kRegistryCopy})
+  for (const char* name : {"inputs", kRunFileSettings, "security"})
     RemoveTree(fs, JoinPath(dir, name));
   TreeCopy copy(fs, backup.dir(), dir, [](uint64_t) {});
   RETURN_IF_ERROR(CopyInputs(fs, backup.dir(), copy));
-  RETURN_IF_ERROR(CopyPrivateFiles(fs, backup.dir(), dir));
+  RETURN_IF_ERROR(access.WriteTo(dir));
   return store.SaveFiles();
 }
 
@@ -352,7 +353,7 @@ absl::StatusOr<bool> VerifyStoreBackup(
 absl::StatusOr<LineageStarted> RestoreIntoStore(
     const std::string& backup, StoreRun& store,
     const std::function<absl::Status()>& lead, const std::string& lineage,
-    const std::function<void(uint64_t)>& progress) {
+    const std::function<void(uint64_t)>& progress, const AccessCopy& access) {
   const MirrorOptions& mirror = store.mirror->options();
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(mirror.fs, WithoutSlash(backup)));
@@ -376,9 +377,9 @@ absl::StatusOr<LineageStarted> RestoreIntoStore(
   }));
   DirectoryBucket objects(mirror.fs, JoinPath(archive->dir(), kBackupObjects));
   ASSIGN_OR_RETURN(LineageStarted fact,
-                   LineageOfRestore(*archive, backup, lineage, &objects));
+                   LineageOfRestore(*archive, lineage, &objects));
   RETURN_IF_ERROR(UploadVersions(*archive, leadership, progress));
-  RETURN_IF_ERROR(UploadSmallFiles(*archive, store));
+  RETURN_IF_ERROR(UploadSmallFiles(*archive, access, store));
   RETURN_IF_ERROR(UploadJournal(*archive, fact, store));
   RETURN_IF_ERROR(
       leadership.Patiently([&] { return bucket.Remove({kRestoreObject}); }));

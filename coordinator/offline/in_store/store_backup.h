@@ -1,7 +1,7 @@
 // Backs up a run in a store to a directory, and restores it into an empty
 // prefix. The backup has the run's journal in its local form, its small files
-// and keys, and the objects of its retained versions. docs/formats.md gives the
-// layout. Only a few slices are in memory at a time.
+// and encrypted keys, and the objects of its retained versions. docs/formats.md
+// gives the layout. Only a few slices are in memory at a time.
 #ifndef COORDINATOR_OFFLINE_IN_STORE_STORE_BACKUP_H_
 #define COORDINATOR_OFFLINE_IN_STORE_STORE_BACKUP_H_
 
@@ -12,6 +12,7 @@
 #include "absl/status/statusor.h"
 #include "common/io/file_system.h"
 #include "coordinator/core/facts.h"
+#include "coordinator/offline/access_copy.h"
 #include "coordinator/offline/run_copy.h"
 #include "coordinator/offline/verify.h"
 #include "coordinator/remote/store_run.h"
@@ -40,7 +41,8 @@ absl::StatusOr<bool> VerifyStoreBackup(
 absl::StatusOr<LineageStarted> RestoreIntoStore(
     const std::string& backup, StoreRun& store,
     const std::function<absl::Status()>& lead, const std::string& lineage,
-    const std::function<void(uint64_t bytes)>& progress);
+    const std::function<void(uint64_t bytes)>& progress,
+    const AccessCopy& access = AccessCopy());
 
 }  // namespace diloco
 

@@ -69,6 +69,7 @@ services:
       AWS_SHARED_CREDENTIALS_FILE: /etc/diloco-store-keys/credentials
       AWS_CONFIG_FILE: /etc/diloco-store-keys/config
       AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
+      DILOCO_RECOVERY_KEY:
       DILOCO_PROXY:
       DILOCO_STORE_PROXY:
       HF_TOKEN:

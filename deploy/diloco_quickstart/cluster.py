@@ -72,7 +72,7 @@ class Cluster:
         print(f"   status page  http://{metrics}/\n   metrics      http://{metrics}/metrics\n")
         for index in range(self.run.settings.workers):
             if self._operator.exists():
-                self._tokens[index] = self.ctl("invite", f"worker-{index}").strip()
+                self._tokens[index] = self.ctl("invite", f"worker-{index}", "--replace").strip()
             self.start_worker(index)
 
     def _start_coordinator(self, port: int) -> str:

@@ -5,8 +5,8 @@
 #
 #   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 store.sbatch aggregator --coordinator HOST:PORT
 #
-# A standby, with the store's keys in the environment. Its run file needs a state.dir of its own,
-# and workers must be able to reach its node under the coordinator's name:
+# A standby, with the store's keys and DILOCO_RECOVERY_KEY in the environment. Its run file needs a
+# state.dir of its own, and workers must be able to reach its node under the coordinator's name:
 #
 #   sbatch --nodelist=NODE -c 4 store.sbatch standby --config run.yaml
 #

@@ -29,7 +29,8 @@ coordinator:
   # Its identity needs a credential_process in `config`, and that program in the image.
   serviceAccountName: ""
   # Starts a second coordinator with these same values, which takes over when the first falls
-  # silent. It needs `store`. Whichever stands by is not ready, so do not use `helm --wait`.
+  # silent. It needs `store`, and the run's recovery key as `key` in the Secret
+  # RELEASE-recovery-key. Whichever stands by is not ready, so do not use `helm --wait`.
   standby: false
   # This Service carries only the TLS port. Use LoadBalancer for workers outside the cluster.
   service: {type: ClusterIP, annotations: {}}
@@ -51,7 +52,7 @@ aggregators:
   # HOST:PORT of a coordinator elsewhere. The default is this release's.
   coordinator: ""
   # A Secret whose key `token` holds a reusable token of the role aggregator. Every new pod enrols
-  # with it, so replace it before it expires.
+  # with it, so renew it with `invite --replace` before it expires.
   tokenSecret: diloco-aggregator
   # An existing service account for these pods. They need no access to the store of their own.
   serviceAccountName: ""

@@ -52,6 +52,13 @@ spec:
           args: {{ concat (list "--config" "/etc/diloco/run.yaml") $role $values.extraArgs | toJson }}
           env:
             - {name: DILOCO_DAMAGE_EXIT_CODE, value: "74"}
+            # A single coordinator can make its own key, but a standby must share the leader's.
+            - name: DILOCO_RECOVERY_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: {{ $.Release.Name }}-recovery-key
+                  key: key
+                  optional: {{ not $values.standby }}
             {{- include "diloco.env" (list $ $values) | trim | nindent 12 }}
           {{- with $values.storeSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]

@@ -23,9 +23,11 @@ def operator_variable(address: str) -> str:
     return "DILOCO_OPERATOR_" + re.sub(r"\W", "_", address)
 
 
-def invite(address: str, operator: str | Path, name: str) -> str:
-    """Returns a token for one worker. Its use replaces any earlier certificate of that name."""
+def invite(address: str, operator: str | Path, name: str, *, replace: bool = False) -> str:
+    """Returns a token for one worker. A name that is in use needs `replace`."""
     flags = ["--coordinator", address, "--credentials", str(operator)]
+    if replace:
+        return dilococtl(*flags, "invite", name, "--replace").strip()
     return dilococtl(*flags, "invite", name).strip()
 
 
@@ -40,4 +42,4 @@ def with_own_token(environment: dict[str, str], settings: Mapping[str, Any]) -> 
     if not name and "config" in settings:  # An invitation would replace the worker file's name.
         return environment
     name = name or socket.gethostname().partition(".")[0]
-    return environment | {TOKEN_VARIABLE: invite(address, operator, name.lower())}
+    return environment | {TOKEN_VARIABLE: invite(address, operator, name.lower(), replace=True)}

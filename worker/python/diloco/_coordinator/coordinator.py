@@ -187,16 +187,20 @@ class Coordinator:
         environments = [self._worker_environment(f"worker-{number}") for number in range(count)]
         return run_forked(function, environments, self.directory, self._check_guards)
 
-    def invite(self, name: str) -> str:
+    def invite(self, name: str, *, replace: bool = False) -> str:
         """Returns a token that admits one worker as `name` within 24 hours.
 
         Give it to `Worker` as `token=`, or to the worker's process in DILOCO_JOIN_TOKEN. Keep it
         off command lines, which other users can read.
+
+        Args:
+            replace: Allows a name that has enrolled or has an open token. That token is withdrawn,
+                and the name's present holder exits when the new token is used.
         """
         self._running_daemon()
         if not self._operator:
             raise DilocoError("this run has no invitations, which need TLS with the key of its CA")
-        return invite(self._address, self._operator, name)
+        return invite(self._address, self._operator, name, replace=replace)
 
     def status(self) -> Status:
         """The run's progress, its newest validation loss, and its workers with their metrics."""
@@ -271,7 +275,7 @@ class Coordinator:
             "DILOCO_COORDINATOR": self.address,
             "DILOCO_NAME": name,
             "DILOCO_SCRATCH": str(scratch),
-            TOKEN_VARIABLE: self.invite(name) if self._operator else "",
+            TOKEN_VARIABLE: self.invite(name, replace=True) if self._operator else "",
         }
 
     def _require_state(self) -> None:

@@ -155,7 +155,8 @@ class Chart(ContainerCase):
         (container,) = objects["StatefulSet/a-coordinator"]["spec"]["template"]["spec"][
             "containers"
         ]
-        command = [f"{variable['name']}={variable['value']}" for variable in container["env"]]
+        # The harness stands in for the secret with the recovery key.
+        command = [f"{v['name']}={v['value']}" for v in container["env"] if "value" in v]
         command += [*container["command"], "--config", self.write_rendered_files(objects)]
         probe = container["livenessProbe"]["exec"]["command"]
         self.assertEqual(container["startupProbe"]["exec"]["command"], probe)

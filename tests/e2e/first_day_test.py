@@ -7,6 +7,7 @@ import os
 import re
 import signal
 from pathlib import Path
+from unittest import mock
 
 import guide
 import harness
@@ -84,7 +85,7 @@ class FirstDay(guide.Case):
         return printed | {name: process.log() for name, process in logs.items()}
 
     def test_the_programs_print_the_stored_transcript(self):
-        with harness.Cluster() as cluster:
+        with harness.Cluster() as cluster, mock.patch.dict(os.environ, DILOCO_RECOVERY_KEY=""):
             printed = self.follow(cluster)
         if WRITES:
             whole = "".join(f"### {name}\n{text}" for name, text in printed.items())

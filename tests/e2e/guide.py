@@ -84,7 +84,8 @@ class Case(unittest.TestCase):
     def train(self, cluster, invite, scripts):
         """Invites each site, and runs its script with the token until the run ends."""
         for site, script in scripts.items():
-            token = self.shell(self.replaced(invite, {"site-a": site}), cluster.path("coordinator"))
+            again = self.replaced(invite, {"site-a": f"{site} --replace"})
+            token = self.shell(again, cluster.path("coordinator"))
             # With exec, the worker ends with the test even when that is killed.
             changes = {"...": token.strip(), "diloco-worker run": "exec diloco-worker run"}
             cluster.workers[site] = start(cluster, site, self.replaced(script, changes))

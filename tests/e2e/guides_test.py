@@ -60,7 +60,7 @@ class Guides(guide.Case):
         copy, restore = back_up.split("dilococtl restore")
         self.shell(copy, self.dir)
         self.assertEqual(self.cluster.coordinator.terminate(), 0)
-        self.shell(f"mv state old\ndilococtl restore{restore}{salvage}", self.dir)
+        self.shell(f"mv state state.old\ndilococtl restore{restore}{salvage}", self.dir)
         self.shell("dilococtl verify state\ndilococtl verify state-salvaged", self.dir)
 
     def test_simulation(self):

@@ -52,6 +52,9 @@ os.environ.update(AWS_SHARED_CREDENTIALS_FILE="/nonexistent",
                   AWS_ENDPOINT_URL="tests-must-set-store.endpoint",
                   AWS_EC2_METADATA_DISABLED="true")
 
+# Restores and standbys share this key. With an empty value, a run makes its own.
+os.environ["DILOCO_RECOVERY_KEY"] = "5e" * 32
+
 # The long form of a test runs under tests/run --all. See long_form.py.
 LONG = bool(os.environ.get("DILOCO_E2E_LONG"))
 

@@ -1,5 +1,6 @@
 """docs/recovery.md with its own commands, and a certificate that is renewed on disk."""
 
+import os
 import shutil
 import time
 from pathlib import Path
@@ -27,7 +28,7 @@ organizationalUnitName = optional
 class Recovery(guide.Case):
     def test_a_lost_vm_and_a_new_address(self):
         local_runs = guide.page("docs/recovery.md").partition("## Store runs")[0]
-        _, back_up, restore, serve, move = guide.blocks("sh", local_runs)
+        _, back_up, restore, serve, confirm, move = guide.blocks("sh", local_runs)
         with SecureCluster(workers=1, rounds=harness.ENDLESS) as cluster:
             cluster.start_coordinator()
             token = cluster.invite("site", "--reusable", "720h")
@@ -49,9 +50,12 @@ class Recovery(guide.Case):
             cluster.coordinator.kill()
             shutil.rmtree(cluster.path("state"))
 
-            self.shell(restore, cluster.dir)
+            key = os.environ["DILOCO_RECOVERY_KEY"]
+            self.shell(self.replaced(restore, {"...": key}), cluster.dir)
             cluster.coordinator = guide.start(cluster, ".", "exec " + serve)
             cluster.wait_log(cluster.coordinator, "serving run=")
+            cluster.wait_log(cluster.coordinator, "site-a waits for your confirmation")
+            self.shell(confirm, cluster.dir)
             cluster.wait_progress()
             self.assertEqual(worker.log().count("another CA"), 1)
             self.assertNotIn("ssl_transport_security", worker.log())

@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import os
 import re
 import select
 import shutil
@@ -11,6 +12,7 @@ import ssl
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import harness
 from proxy import Proxy
@@ -26,7 +28,7 @@ class SecureCluster(harness.Cluster):
         return super().ctl("--credentials", self.operator, *arguments, timeout=timeout)
 
     def invite(self, *arguments):
-        done = self.ctl("invite", "--json", *arguments)
+        done = self.ctl("invite", "--json", "--replace", *arguments)
         if done.returncode:
             self.fail(done.stderr)
         return json.loads(done.stdout)["token"]
@@ -239,26 +241,63 @@ class Security(unittest.TestCase):
             cluster.join(0, "")
             self.ends(cluster.coordinator, 1, "two coordinators serve")
 
-    def test_a_restored_run_keeps_identities(self):
+    @mock.patch.dict(os.environ, DILOCO_RECOVERY_KEY="")
+    def test_a_backup_gives_no_control_and_a_restore_readmits_nobody(self):
         with SecureCluster() as cluster:
+            state, old, backup = (cluster.path(name) for name in ("state", "old", "backup"))
+
+            def restore(*flags, key=""):
+                command = [harness.CTL, "restore", backup, "--out", state, *flags]
+                return harness.run(command, env=os.environ | {"DILOCO_RECOVERY_KEY": key})
+
+            def serve_restored(*flags, key=""):
+                cluster.coordinator.kill()
+                shutil.rmtree(state, ignore_errors=True)
+                done = restore(*flags, key=key)
+                self.assertEqual(done.returncode, 0, done.stderr)
+                cluster.start_coordinator()
+                return done.stderr
+
+            def call(name, command="status"):
+                credentials = ("--credentials", cluster.path(name))
+                return harness.run([harness.CTL, *credentials, command]).returncode
+
             cluster.start_coordinator()
-            for name in ("kept", "gone"):
+            names = ("kept", "gone", "later")
+            for name in names:
                 cluster.login(cluster.invite(name, "--role", "viewer"), name)
             cluster.ctl("revoke", "gone")
-            state, backup = cluster.path("state"), cluster.path("backup")
-            self.assertEqual(cluster.ctl("backup", state, "--out", backup).returncode, 0)
-            self.assertEqual(Path(backup, "security/ca.key").stat().st_mode & 0o777, 0o600)
+            self.assertIn("recovery.key", cluster.ctl("backup", state, "--out", backup).stdout)
+            cluster.ctl("revoke", "later")
             cluster.coordinator.kill()
-            shutil.rmtree(state)
-            done = harness.run([harness.CTL, "restore", backup, "--out", state], check=True)
-            self.assertIn("revocations made after the backup are undone", done.stdout)
-            cluster.start_coordinator()
-            listed = json.loads(cluster.ctl("identities", "--json").stdout)["identities"]
-            self.assertEqual([i["state"] for i in listed], ["revoked", "enrolled", "enrolled"])
-            cases = (("kept", "status", 0), ("kept", "stop", 3), ("gone", "status", 3))
-            for name, command, code in cases:
-                done = harness.run([harness.CTL, "--credentials", cluster.path(name), command])
-                self.assertEqual(done.returncode, code, done.stderr)
+            os.rename(state, old)
+            key = Path(old, "recovery.key").read_text().strip()
+            secrets = (b"PRIVATE KEY", key.encode(), Path(old, "security/fencing.key").read_bytes())
+            for path in filter(Path.is_file, Path(backup).rglob("*")):
+                self.assertFalse(any(secret in path.read_bytes() for secret in secrets), path)
+            self.assertIn("not this run's", restore(key="0" * 64).stderr)
+            self.assertFalse(Path(state).exists())
+
+            serve_restored("--access-from", old)
+            self.assertEqual([call(name) for name in names], [0, 3, 3])
+            self.assertEqual(call("kept", "stop"), 3)
+
+            self.assertIn("dilococtl confirm", serve_restored(key=key))
+            self.assertEqual(cluster.ctl("confirm", "kept").returncode, 0)
+            self.assertEqual([call(name) for name in (*names, "old/operator")], [0, 3, 75, 3])
+
+            self.assertIn("new CA", serve_restored())
+            self.assertEqual(cluster.ctl("status").returncode, 0)
+            self.assertNotEqual(call("kept"), 0)
+
+            # Earlier releases backed up the keys in the clear.
+            for name in ("ca.key", "fencing.key"):
+                shutil.copy(Path(old, "security", name), Path(backup, "security"))
+                Path(backup, "security", name + ".enc").unlink()
+            serve_restored()
+            self.assertEqual(call("kept"), 75)
+            self.assertEqual(cluster.ctl("confirm", "kept").returncode, 0)
+            self.assertEqual(call("kept"), 0)
 
     def test_those_who_enrolled_after_the_backup_are_listed_and_revoked(self):
         with SecureCluster() as cluster:
@@ -283,6 +322,9 @@ class Security(unittest.TestCase):
             harness.run([harness.CTL, "restore", backup, "--out", state], check=True)
             cluster.start_coordinator()
             for invited, name in (("late", "late"), ("pool", member)):
+                self.assertEqual(call(invited), 75)
+                self.assertEqual(states("identities").get(name), "waiting")
+                self.assertEqual(states("confirm", name), {name: "confirmed"})
                 self.assertEqual(call(invited), 0)
                 self.assertEqual(states("identities").get(name), "enrolled")
                 self.assertEqual(states("revoke", invited), {name: "revoked"})
@@ -307,6 +349,17 @@ class Security(unittest.TestCase):
             cluster.wait_log(cluster.start_worker(0, change={"credentials": "w"}), "joined")
             self.assertRegex(cluster.ctl("identities").stdout, "worker-0 +worker +enrolled")
             self.assertIn("security.ca_key", cluster.ctl("invite", "b").stderr)
+            cluster.coordinator.kill()
+
+            # Without the CA's key, the restore itself must confirm an operator.
+            state, backup = cluster.path("state"), cluster.path("backup")
+            harness.run([harness.CTL, "backup", state, "--out", backup], check=True)
+            shutil.rmtree(state)
+            restore = [harness.CTL, "restore", backup, "--out", state]
+            self.assertIn("--confirm", harness.run(restore).stderr)
+            harness.run([*restore, "--confirm", "admin"], check=True)
+            cluster.start_coordinator()
+            cluster.wait(lambda: not cluster.ctl("confirm", "worker-0").returncode, "it has called")
             cluster.coordinator.kill()
             cluster.settings["security"]["ca_key"] = "ca/tls.key"
             cluster.start_coordinator()

@@ -86,7 +86,8 @@ class ServiceManager(unittest.TestCase):
     def test_a_lost_key_is_damage(self):
         with SecureCluster() as cluster:
             cluster.start_coordinator().terminate()
-            os.remove(cluster.path("state/security/ca.key"))
+            for name in ("ca.key", "ca.key.enc"):
+                os.remove(cluster.path("state/security", name))
             command = [harness.COORDINATOR, "--config", cluster.write_run_file()]
             done = harness.run(command, env=os.environ | {"DILOCO_DAMAGE_EXIT_CODE": "74"})
             self.assertEqual(done.returncode, 74, done.stderr)

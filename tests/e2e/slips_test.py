@@ -36,22 +36,25 @@ def compile_library(path, source):
 
 
 class Slips(unittest.TestCase):
-    def test_a_name_in_use_is_warned_of_and_a_viewer_cannot_take_it(self):
+    def test_a_name_in_use_needs_replace_and_a_viewer_cannot_take_it(self):
         with SecureCluster(workers=1, rounds=harness.ENDLESS) as cluster:
+
+            def refusal():
+                done = cluster.ctl("invite", "site")
+                self.assertEqual((done.returncode, done.stdout), (1, ""))
+                return done.stderr
+
             cluster.start_coordinator()
             first = cluster.ctl("invite", "site")
-            self.assertNotIn("warning", first.stderr)
-            second = cluster.ctl("invite", "site")
-            self.assertIn("site has an open invitation", second.stderr)
+            self.assertRegex(refusal(), "site has an open invitation.*--replace")
             site = cluster.join(0, first.stdout.strip())
             cluster.wait_version(1)
-            self.assertIn("site has enrolled already", cluster.ctl("invite", "site").stderr)
-            viewer = cluster.ctl("invite", "site", "--role", "viewer")
-            self.assertIn("will be refused", viewer.stderr)
-            self.assertIn("belongs to a site", cluster.login(viewer.stdout.strip(), "me").stderr)
+            self.assertRegex(refusal(), "site has enrolled already.*--replace")
+            viewer = cluster.invite("site", "--role", "viewer")
+            self.assertIn("belongs to a site", cluster.login(viewer, "me").stderr)
             cluster.wait_progress()
             self.assertIsNone(site.code())
-            cluster.join(1, second.stdout.strip())
+            cluster.join(1, cluster.invite("site"))
             self.assertEqual(site.wait(), 3)
             self.assertIn("replaced by a later enrolment", site.log())
             cluster.wait_log(cluster.coordinator, "replaced the certificate of site")

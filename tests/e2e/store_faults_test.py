@@ -250,7 +250,7 @@ class Faults(store_run.StoreTest):
             run.wait_log(standby, "serving run=")
             self.assert_unharmed(run)
 
-    def test_a_new_machine_needs_only_the_run_file(self):
+    def test_a_new_machine_needs_only_the_run_file_and_the_recovery_key(self):
         change = takeover_after(2) | {"security": {"tls": "auto"}}
         with FastRun(self.server, change=change) as run:
 

@@ -109,7 +109,11 @@ class Tools(store_run.StoreTest):
 
             run.json("verify", backup)
             run.json("export", "--config", file, "--state", backup, "--out", run.path("saved"))
-            self.assertEqual(Path(backup, "security/ca.key").stat().st_mode & 0o077, 0)
+            stored = [self.server.get(key) for key in run.keys("files/")]
+            copied = [path.read_bytes() for path in Path(backup).rglob("*") if path.is_file()]
+            for name in ("ca.key", "fencing.key"):
+                secret = Path(run.path("state/security", name)).read_bytes()
+                self.assertFalse(any(secret in content for content in stored + copied), name)
             self.assert_refused(run.tool("restore", backup, "--out", run.path("x")), 1, "--config")
             restore = ("restore", backup, "--config", file)
             self.assert_refused(run.tool(*restore), 1, "empty prefix")
@@ -124,14 +128,27 @@ class Tools(store_run.StoreTest):
             shutil.rmtree(run.path("state"))
             self.assertEqual(run.json(*restore)[0]["version"], 1)
 
-            # The bucket alone is enough, and the worker has never stopped.
+            # The bucket and the recovery key are enough, and the worker has never stopped.
             shutil.rmtree(run.path("state"))
+            for key, flags in (("", ()), ("", ("--standby",)), ("0" * 64, ())):
+                env = KEYS | {"DILOCO_RECOVERY_KEY": key}
+                refused = run.start_coordinator(ready=False, flags=flags, env=env)
+                self.assertEqual(refused.wait(), 1, refused.log())
+                self.assertRegex(refused.log(), "DILOCO_RECOVERY_KEY.*--new-ca")
             run.start_coordinator()
+            self.assertEqual(run.ctl("confirm", "worker-0").returncode, 0)
             run.finish()
             run.json("verify", file)
             self.assertEqual(run.status()["rounds"][0]["version"], 3)
-            ca_key = Path(backup, "security/ca.key").read_bytes()
             run.coordinator.terminate()
+
+            shutil.rmtree(run.path("state"))
+            env = KEYS | {"DILOCO_RECOVERY_KEY": ""}
+            run.start_coordinator(flags=["--new-ca"], env=env)
+            self.assertNotIn("worker-0", run.ctl("identities").stdout)
+            self.assertEqual(run.status()["rounds"][0]["version"], 3)
+            run.coordinator.terminate()
+            ca_key = Path(run.path("state/security/ca.key.enc")).read_bytes()
             for key in run.keys("files/"):
                 if self.server.get(key) == ca_key:
                     self.server.delete(key)

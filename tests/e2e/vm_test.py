@@ -113,7 +113,8 @@ class Runs(unittest.TestCase):
             whole = json.loads(self.must(run, *backup, run.path("whole")))
             small = json.loads(self.must(run, *backup, run.path("small"), "--no-history"))
             self.assertLess(2 * small["files"], whole["files"])
-            self.must(run, "restore", run.path("small"), "--out", run.path("restored"))
+            restore = ("restore", run.path("small"), "--access-from", run.path("state"))
+            self.must(run, *restore, "--out", run.path("restored"))
             run.coordinator.kill()
             run.settings["state"]["dir"] = "restored"
             run.start_coordinator()

@@ -40,7 +40,7 @@ class Scratch(unittest.TestCase):
     def test_a_restart_needs_no_token_and_may_have_a_new_one(self) -> None:
         first = joined_in(token=self.token)
         self.assertEqual(joined_in(), first)
-        self.assertEqual(joined_in(token=self.cluster.must("invite", "a")), first)
+        self.assertEqual(joined_in(token=self.cluster.must("invite", "a", "--replace")), first)
 
     def test_an_existing_directory_is_found_and_a_second_run_gets_its_own(self) -> None:
         old = joined_in(token=self.token, scratch=f"diloco-scratch/{socket.gethostname()}")

@@ -226,8 +226,9 @@ class Coverage(Case):
                 run.wait(Path("late").exists, "the third round")
                 run.coordinator.kill()
                 if how == "restore":
-                    shutil.rmtree("state")
-                    done = harness.run([harness.CTL, "restore", "backup", "--out", "state"])
+                    shutil.move("state", "old")
+                    restore = ["restore", "backup", "--out", "state", "--access-from", "old"]
+                    done = harness.run([harness.CTL, *restore])
                 else:
                     done = harness.run([harness.CTL, "rollback", "state", "--to", "round:0"])
                 self.assertEqual(done.returncode, 0, done.stderr)

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "coordinator/access/registry_file.h"
 #include "tests/sim/plan.h"
 
 namespace diloco::sim {
@@ -26,6 +27,11 @@ Keys::Keys(Options options)
 }
 
 void Keys::Open() {
+  Load();
+  CheckAll();
+}
+
+void Keys::Load() {
   access_.reset();
   metrics_ = std::make_unique<MetricsRegistry>();
   SecurityConfig config;
@@ -37,7 +43,6 @@ void Keys::Open() {
   access_->OnRevoked(options_.revoked);
   const absl::Status listens = access_->SetListenAddress("127.0.0.1:7600");
   DILOCO_CHECK(listens.ok()) << listens.message();
-  CheckAll();
 }
 
 absl::Status Keys::Admit(int worker) {
@@ -85,7 +90,8 @@ std::string Keys::Invite(int worker) {
       {.name = options_.pool ? kPool : WorkerName(worker),
        .role = "worker",
        .uses = options_.pool ? kMostTokenUses : 1,
-       .expires = absl::ToUnixSeconds(access_->now() + absl::Hours(24))},
+       .expires = absl::ToUnixSeconds(access_->now() + absl::Hours(24)),
+       .replaces = true},
       "");
   DILOCO_CHECK(token.ok()) << token.status().message();
   if (options_.pool) pool_secret_ = token->secret;
@@ -129,10 +135,26 @@ void Keys::BackUp(size_t backup) {
 }
 
 bool Keys::Restore(size_t backup) {
-  access_.reset();
-  ReplaceDirectory(dir_.File(absl::StrCat(backup)), dir_.File("state"));
+  const auto put_back = [&] {
+    access_.reset();
+    ReplaceDirectory(dir_.File(absl::StrCat(backup)), dir_.File("state"));
+  };
+  put_back();
+  const std::string path = dir_.File("state/security/registry.json");
+  Registry registry = *ReadRegistry(path);
+  registry.AwaitConfirmation();
+  const absl::Status written = WriteRegistry(path, registry);
+  DILOCO_CHECK(written.ok()) << written.message();
+  Load();
+  if (AdmitsRevokedKey())
+    options_.broken("a restore lets a revoked key back in");
+  put_back();
   revoked_ = backups_.at(backup);
   Open();
+  return AdmitsRevokedKey();
+}
+
+bool Keys::AdmitsRevokedKey() {
   return std::ranges::any_of(ever_revoked_, [this](size_t key) {
     return access_->Authorise(keys_[key].certificate, "Join").ok();
   });

@@ -1,8 +1,8 @@
 // The product's access control in a simulated run, with real certificates in a
 // temporary directory, and what must hold of it:
 //
-//   a revoked key is refused, unless the run was since restored from a backup
-//     that does not know of the revocation
+//   a revoked key is refused, unless the operator has confirmed it after
+//     restoring a backup that does not know of the revocation
 //   a worker's newest key is admitted, unless it or its name was revoked
 //   a new invitation enrols its worker
 //
@@ -45,7 +45,8 @@ class Keys {
   // Revokes the worker's name or, with `whole_pool`, its pool if it has one.
   void Revoke(int worker, bool whole_pool);
   void BackUp(size_t backup);
-  // Returns whether this lets a revoked key back in.
+  // Restores as the product does, and then confirms every key. Returns whether
+  // that lets a revoked key back in.
   bool Restore(size_t backup);
 
   uint64_t enrolments() const { return keys_.size(); }
@@ -73,6 +74,8 @@ class Keys {
     std::set<int> names;  // The workers that have not enrolled since.
   };
 
+  void Load();
+  bool AdmitsRevokedKey();
   bool MayBeRefused(int worker) const;
   bool Enrol(int worker);
   std::string Invite(int worker);

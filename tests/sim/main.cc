@@ -164,7 +164,7 @@ int Main(const std::vector<std::string>& args) {
   if (const Operations& done = totals.operations; line->sim.operations > 0) {
     Print(absl::StrFormat(
         "%d backups, %d rollbacks, %d enrolments, %d revocations, %d restores, "
-        "of which %d let a revoked key back in",
+        "after %d of which a revoked key was confirmed",
         done.backups, done.rollbacks, done.enrolments, done.revocations,
         done.restores, done.readmitting_restores));
   }

@@ -54,13 +54,10 @@ void Simulation::TakeBackup() {
   const size_t backup = backups_.size();
   const std::string dir = BackupDir(backup);
   RemoveTree(coordinator_fs_.get(), dir);  // A failed backup leaves one.
-  absl::Status status =
+  const absl::Status status =
       BackUp(coordinator_fs_.get(), state_dir_, dir, IgnoreProgress).status();
-  // The security files are on the real disk, and Keys copies them.
-  if (status.ok())
-    status = coordinator_fs_->CreateDirs(JoinPath(dir, "security"));
   if (!Succeeded("backup", status)) return;
-  keys_->BackUp(backup);
+  keys_->BackUp(backup);  // The security files are on the real disk.
   backups_.push_back(std::make_unique<Oracle>(*oracle_));
   ++done_.backups;
 }
@@ -106,13 +103,7 @@ void Simulation::Restore(const Fault& fault) {
   restored->TakeStepsOf(*oracle_);
   oracle_ = std::move(restored);
   ++done_.restores;
-  if (keys_->Restore(backup)) {
-    ++done_.readmitting_restores;
-    if (!absl::StrContains(started->reason, "revocations")) {
-      oracle_->Break("a restore lets a revoked key back in, and says only: " +
-                     started->reason);
-    }
-  }
+  if (keys_->Restore(backup)) ++done_.readmitting_restores;
   // The backup may be of a paused run.
   Order(PauseEvent{false, ""}, nullptr);
 }

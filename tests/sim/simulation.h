@@ -32,7 +32,7 @@ struct Operations {
   uint64_t backups = 0;
   uint64_t rollbacks = 0;
   uint64_t restores = 0;
-  uint64_t readmitting_restores = 0;  // They let a revoked key back in.
+  uint64_t readmitting_restores = 0;  // A revoked key was confirmed.
   uint64_t enrolments = 0;
   uint64_t revocations = 0;
 };

@@ -8,6 +8,7 @@
 #include "common/rpc/tls.h"
 #include "common/security/session_tag.h"
 #include "coordinator/access/access_control.h"
+#include "coordinator/access/registry_file.h"
 #include "coordinator/access/rules.h"
 #include "diloco/v1/access.grpc.pb.h"
 #include "diloco/v1/admin.pb.h"
@@ -86,12 +87,14 @@ class SecureServer {
     return reached;
   }
 
-  std::string Invite(const std::string& name, uint64_t uses) const {
+  std::string Invite(const std::string& name, uint64_t uses,
+                     bool replace = false) const {
     return access
         ->Invite({.name = name,
                   .role = "worker",
                   .uses = uses,
-                  .expires = absl::ToUnixSeconds(access->now()) + 600},
+                  .expires = absl::ToUnixSeconds(access->now()) + 600,
+                  .replaces = replace},
                  "")
         .value()
         .secret;
@@ -214,7 +217,7 @@ TEST_CASE_METHOD(SecureServer,
   REQUIRE(access->SetListenAddress("127.0.0.1:1").ok());
   CHECK(Enrol(secret, "", key).ok());
   CHECK(Has(Enrol(secret).status().message(), "already been used"));
-  REQUIRE(Enrol(Invite("a", 1)).ok());
+  REQUIRE(Enrol(Invite("a", 1, /*replace=*/true)).ok());
   CHECK(Has(access->Authorise(first, "Join").message(), "replaced"));
 }
 
@@ -227,7 +230,7 @@ TEST_CASE_METHOD(SecureServer,
   REQUIRE(access->Renew(later).ok());
   CHECK(Has(access->Authorise(old, "Join").message(), "replaced"));
   // A date ahead of the clock does not save a key from the next enrolment.
-  REQUIRE(Enrol(Invite("a", 1)).ok());
+  REQUIRE(Enrol(Invite("a", 1, /*replace=*/true)).ok());
   CHECK(Has(access->Authorise(later, "Join").message(), "replaced"));
   const CertificateInfo other = Enrol(Invite("b", 1)).value();
   CHECK_FALSE(
@@ -242,6 +245,65 @@ TEST_CASE_METHOD(SecureServer,
           ->Authorise(access->Identify(Issue(&ca, "b", "worker").chain).value(),
                       "Join")
           .ok());
+}
+
+TEST_CASE_METHOD(SecureServer, "only a replacing token takes a name in use") {
+  const auto in_use = [&](const std::string& name) {
+    return absl::IsAlreadyExists(
+        access->Invite({.name = name, .role = "worker"}, "").status());
+  };
+  const std::string withdrawn = Invite("site-a", 1);
+  CHECK(in_use("site-a"));
+  Invite("site-a", 1, /*replace=*/true);
+  CHECK(Has(Enrol(withdrawn).status().message(), "revoked"));
+
+  // A pool's member takes the name of an open token.
+  const std::string single = Invite("site-b", 1), pool = Invite("site", 2);
+  const CertificateInfo member = Enrol(pool, "b").value();
+  CHECK(Has(Enrol(single).status().message(), "is in use"));
+  REQUIRE(Enrol(pool, "c").ok());
+  CHECK(in_use("site"));
+  CHECK(in_use("site-c"));
+  Invite("site", 2, /*replace=*/true);
+  CHECK(access->Authorise(member, "Join").ok());
+  REQUIRE(access->Revoke("site-c").ok());
+  CHECK_FALSE(in_use("site-c"));
+}
+
+TEST_CASE_METHOD(SecureServer, "a restored run admits only what is confirmed") {
+  const CertificateInfo stolen = Enrol(Invite("a", 1)).value();
+  const CertificateInfo kept = Enrol(Invite("b", 1)).value();
+  const std::string token = Invite("c", 1);
+  Registry restored = *access->registry();
+  restored.AwaitConfirmation();
+  server.reset();
+  access.reset();
+  REQUIRE(
+      WriteRegistry(dir.File("state/security/registry.json"), restored).ok());
+  access = Open().value();
+  // These two enrolled after the backup.
+  const CertificateInfo newer =
+      access->Identify(Issue(&ca, "a", "worker").chain).value();
+  const CertificateInfo late =
+      access->Identify(Issue(&ca, "late", "operator").chain).value();
+  const auto check = [&](const CertificateInfo& caller) {
+    return access->Authorise(caller, "Renew");
+  };
+  for (const CertificateInfo& caller : {newer, stolen, kept, late})
+    CHECK(absl::IsUnavailable(check(caller)));
+  CHECK(absl::IsUnavailable(Enrol(token).status()));
+
+  REQUIRE(access->Confirm("a").ok());
+  CHECK(check(newer).ok());
+  CHECK(absl::IsPermissionDenied(check(stolen)));
+  CHECK(absl::IsUnavailable(check(kept)));
+  CHECK(absl::IsNotFound(access->Confirm("typo").status()));
+
+  REQUIRE(access->Revoke("late").ok());
+  REQUIRE(access->Confirm("").ok());
+  CHECK(check(kept).ok());
+  CHECK(Enrol(token).ok());
+  CHECK(absl::IsPermissionDenied(check(late)));
 }
 
 TEST_CASE_METHOD(SecureServer, "a renewed certificate keeps its start") {

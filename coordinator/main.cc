@@ -27,6 +27,7 @@
 #include "common/io/openssl_check.h"
 #include "common/security/http_proxy.h"
 #include "coordinator/process/aggregator_process.h"
+#include "coordinator/process/private_run.h"
 #include "coordinator/process/store_session.h"
 #include "coordinator/server.h"
 #include "coordinator/serving_plan.h"
@@ -161,8 +162,10 @@ int Coordinate(const std::string& config_path, bool accept, bool standby,
     store = *std::move(fetched);
   }
   absl::StatusOr<LoadedRun> loaded = LoadRunConfig(fs, config_path);
-  if (loaded.ok())
+  if (loaded.ok()) {
     WatchDisk(loaded->config.state.dir, loaded->config.store.takeover_after);
+    MakeRunPrivate(loaded->config);
+  }
   if (loaded.ok() && store != nullptr) {
     // A process that could not serve must not claim the run, or stand by for
     // it.

@@ -31,6 +31,7 @@
 #include "worker/sync/gpu_fault.h"
 #include "worker/transport/grpc_port.h"
 #include "worker/update/identity.h"
+#include "worker/update/private_scratch.h"
 
 namespace diloco {
 namespace {
@@ -172,6 +173,7 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
     DILOCO_LOG(INFO) << "connecting through proxy=" << proxy->address;
   auto lock = LockScratch(options.fs, config.scratch);
   RETURN_IF_ERROR(AsConfigured(lock.status()));
+  MakeScratchPrivate(config.scratch);
   options.scratch_lock = *std::move(lock);
   const auto identity = Identify(config, options);
   if (!identity.ok() && ShutdownRequested()) return DaemonEnd::kLeft;
@@ -219,6 +221,7 @@ absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
   RETURN_IF_ERROR(UseProxy(config.proxy));
   const auto lock = LockScratch(options.fs, config.scratch);
   RETURN_IF_ERROR(AsConfigured(lock.status()));
+  MakeScratchPrivate(config.scratch);
   ASSIGN_OR_RETURN(const auto identity, Identify(config, options));
   ASSIGN_OR_RETURN(const auto port, MakeGrpcPort(config.coordinator, {}));
   const CancelFlag never = false;

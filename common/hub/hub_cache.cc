@@ -7,7 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/status_macros.h"
-#include "common/io/shared_file_system.h"
+#include "common/hub/hub_environment.h"
 #include "common/model/hf_directory.h"
 #include "common/model/tokenizer_files.h"
 
@@ -57,7 +57,7 @@ std::string ReadRef(FileSystem* fs, const HubName& name) {
 }
 
 absl::Status WriteRef(const std::string& path, const std::string& text) {
-  FileSystem* const fs = SharedFileSystem();
+  FileSystem* const fs = HubCacheFileSystem();
   if (ReadFile(fs, path).value_or("") == text) return absl::OkStatus();
   RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
   const std::string own = NewNameBeside(fs, path);  // Others may write it too.
@@ -113,13 +113,14 @@ std::optional<HubName> CachedCommit(FileSystem* fs, HubName name) {
 
 absl::Status RecordCommit(const HubName& name, const std::string& commit) {
   if (name.revision == commit) return absl::OkStatus();
-  SharedFileSystem()->Remove(DeferredRef(name)).IgnoreError();
+  HubCacheFileSystem()->Remove(DeferredRef(name)).IgnoreError();
   return WriteRef(name.InCache("refs/" + name.revision), commit);
 }
 
 absl::Status DeferCommit(const HubName& name, const std::string& commit) {
-  return WriteRef(DeferredRef(name),
-                  absl::StrCat(ReadRef(SharedFileSystem(), name), " ", commit));
+  return WriteRef(
+      DeferredRef(name),
+      absl::StrCat(ReadRef(HubCacheFileSystem(), name), " ", commit));
 }
 
 std::optional<HubName> DeferredCommit(FileSystem* fs, HubName name) {
@@ -131,7 +132,7 @@ std::optional<HubName> DeferredCommit(FileSystem* fs, HubName name) {
 }
 
 absl::Status RecordDeferredCommit(const HubName& pinned) {
-  FileSystem* const fs = SharedFileSystem();
+  FileSystem* const fs = HubCacheFileSystem();
   const std::string dir = pinned.InCache(kDeferredRefs);
   if (!fs->Exists(dir)) return absl::OkStatus();
   ASSIGN_OR_RETURN(const auto files, fs->List(dir));
@@ -147,7 +148,7 @@ absl::Status RecordDeferredCommit(const HubName& pinned) {
 
 absl::Status RecordAbsentFiles(const HubName& pinned,
                                const std::set<std::string>& files) {
-  FileSystem* const fs = SharedFileSystem();
+  FileSystem* const fs = HubCacheFileSystem();
   for (const std::string& file : FilesKnownByName()) {
     const std::string mark = AbsenceMark(pinned, file);
     if (files.contains(file) || fs->Exists(mark)) continue;

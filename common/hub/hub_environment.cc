@@ -11,6 +11,7 @@
 #include "absl/strings/numbers.h"
 #include "common/config/expand.h"
 #include "common/io/path.h"
+#include "common/io/shared_file_system.h"
 
 namespace diloco {
 namespace {
@@ -51,6 +52,10 @@ std::string HubHome() {
 void ConfineHubTo(const std::string& dir) {
   static const auto* const home = new std::string(dir);
   confined_home = home;
+}
+
+FileSystem* HubCacheFileSystem() {
+  return confined_home == nullptr ? SharedFileSystem() : FileSystem::Posix();
 }
 
 std::string HubCacheDir() {

@@ -4,6 +4,8 @@
 
 #include <string>
 
+#include "common/io/file_system.h"
+
 namespace diloco {
 
 std::string HubCacheDir();
@@ -24,6 +26,10 @@ std::string HubCaDirectory();
 // Makes this process download into `dir`, and ignore the user's cache and saved
 // login, because someone else chooses what it reads. The first call holds.
 void ConfineHubTo(const std::string& dir);
+
+// Returns the file system that writes the cache. A team may share the usual
+// cache, but the directory of ConfineHubTo is private.
+FileSystem* HubCacheFileSystem();
 
 }  // namespace diloco
 

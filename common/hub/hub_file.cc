@@ -15,7 +15,6 @@
 #include "common/base/transfer_progress.h"
 #include "common/hub/hub_environment.h"
 #include "common/hub/hub_request.h"
-#include "common/io/shared_file_system.h"
 #include "common/model/hf_directory.h"
 #include "common/security/percent_encoding.h"
 
@@ -178,16 +177,16 @@ absl::Status FetchAndLink(FileSystem* fs, const HubName& name,
 
 absl::Status FetchHubFiles(const HubName& name,
                            const std::vector<std::string>& files) {
-  return WithCacheAdvice(FetchAndLink(SharedFileSystem(), name, files));
+  return WithCacheAdvice(FetchAndLink(HubCacheFileSystem(), name, files));
 }
 
 BorrowedFile::~BorrowedFile() {
-  if (lock_ != nullptr) SharedFileSystem()->Remove(path_).IgnoreError();
+  if (lock_ != nullptr) HubCacheFileSystem()->Remove(path_).IgnoreError();
 }
 
 absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
     const HubName& name, const std::string& file) {
-  auto borrowed = BorrowBlob(SharedFileSystem(), name, file);
+  auto borrowed = BorrowBlob(HubCacheFileSystem(), name, file);
   RETURN_IF_ERROR(WithCacheAdvice(borrowed.status()));
   return borrowed;
 }

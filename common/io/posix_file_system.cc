@@ -513,7 +513,7 @@ class PosixFileSystem : public FileSystem {
 }  // namespace
 
 FileSystem* FileSystem::Posix() {
-  static PosixFileSystem* const posix = new PosixFileSystem(0644, 0755);
+  static PosixFileSystem* const posix = new PosixFileSystem(0600, 0700);
   return posix;
 }
 

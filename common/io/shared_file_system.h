@@ -1,4 +1,5 @@
-// Provides the file system for caches that a team may share.
+// Provides the file system for the few files that are meant to be passed on: a
+// model that the user exports, a new run file and the hub's cache.
 #ifndef COMMON_IO_SHARED_FILE_SYSTEM_H_
 #define COMMON_IO_SHARED_FILE_SYSTEM_H_
 
@@ -6,9 +7,9 @@
 
 namespace diloco {
 
-// Returns a file system like FileSystem::Posix(), except that the umask alone
-// decides who may write the files that it creates. A run's state and
-// credentials do not use it, so only their owner can write them.
+// Returns a file system whose new files and directories follow the umask. Those
+// of FileSystem::Posix() are for their owner alone. docs/security.md lists
+// every use.
 FileSystem* SharedFileSystem();
 
 }  // namespace diloco

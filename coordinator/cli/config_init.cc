@@ -18,6 +18,7 @@
 #include "common/corpus/draw_order.h"
 #include "common/corpus/run_text.h"
 #include "common/io/path.h"
+#include "common/io/shared_file_system.h"
 #include "coordinator/cli/change_settings.h"
 #include "coordinator/cli/example_run.h"
 #include "coordinator/cli/init_model.h"
@@ -48,7 +49,7 @@ absl::Status InitForShards(const std::string& path) {
     leave_out("tokenizer: ");
   const bool evaluates = fs->Exists(JoinPath(DirName(listing), "valid.bin"));
   if (!evaluates) leave_out("eval: ");
-  RETURN_IF_ERROR(WriteFileAtomic(fs, path, text));
+  RETURN_IF_ERROR(WriteFileAtomic(SharedFileSystem(), path, text));
   std::printf(
       "%s: a small model for two workers%s\n", path.c_str(),
       evaluates ? ", on the text in data/"
@@ -182,7 +183,7 @@ class FirstRunFile {
         fs_->Remove(model_.initial_file).IgnoreError();
     };
     ASSIGN_OR_RETURN(LoadedRun run, Draft());
-    RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
+    RETURN_IF_ERROR(WriteFileAtomic(SharedFileSystem(), path_, Text()));
     std::move(remove_weights).Cancel();
     WarnOfGuesses(run.warnings);
     if (const std::string narrow = NarrowSampleWarning(run.config);

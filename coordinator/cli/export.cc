@@ -24,6 +24,7 @@
 #include "common/io/file_system.h"
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
+#include "common/io/shared_file_system.h"
 #include "common/model/fragments.h"
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
@@ -57,6 +58,12 @@ constexpr int kMaxRetries = 12;
 // A version's files may be superseded while they are fetched.
 constexpr int kMaxResolutions = 3;
 
+// The directory is private, but new parents are also those of the export.
+absl::Status CreateExportScratch(const std::string& dir) {
+  RETURN_IF_ERROR(SharedFileSystem()->CreateDirs(DirName(dir)));
+  return FileSystem::Posix()->CreateDirs(dir);
+}
+
 // Files on their way, in a directory that goes away with this object.
 class Fetcher {
  public:
@@ -77,7 +84,7 @@ class Fetcher {
   // The path of the file once it is here and verified.
   absl::StatusOr<std::string> Fetch(const std::string& name,
                                     const Digest& digest, uint64_t bytes) {
-    RETURN_IF_ERROR(fs_->CreateDirs(dir_));
+    RETURN_IF_ERROR(CreateExportScratch(dir_));
     const std::string path = JoinPath(dir_, name);
     retries_ = 0;
     const absl::Status status = DownloadFromStore(
@@ -136,7 +143,7 @@ absl::StatusOr<v1::ExportDescription> ExportFromCoordinator(
   Fetcher fetcher(invocation.coordinator, scratch);
   const std::atomic<bool> never{false};
   RETURN_IF_ERROR(WriteExport(
-      FileSystem::Posix(), description,
+      SharedFileSystem(), description,
       {wanted.out, wanted.type, wanted.shard_bytes, JoinPath(scratch, "theta")},
       [&fetcher](const std::string& name, const Digest& digest,
                  uint64_t bytes) { return fetcher.Fetch(name, digest, bytes); },
@@ -189,10 +196,10 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
   const bool in_store = from->bucket() != nullptr;
   RETURN_IF_ERROR(CheckRoomForExport(description, wanted, in_store,
                                      in_store ? loaded.config.state.dir : dir));
-  RETURN_IF_ERROR(fs->CreateDirs(scratch));
+  RETURN_IF_ERROR(CreateExportScratch(scratch));
   const std::atomic<bool> never{false};
   const absl::Status written = WriteExport(
-      fs, description,
+      SharedFileSystem(), description,
       {wanted.out, wanted.type, wanted.shard_bytes, JoinPath(scratch, "theta")},
       [&](const std::string& name, const Digest& digest,
           uint64_t) -> absl::StatusOr<std::string> {

@@ -14,6 +14,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
+#include "common/io/shared_file_system.h"
 #include "common/model/fragments.h"
 #include "common/model/hf_directory.h"
 #include "common/tensor/layout.h"
@@ -185,7 +186,7 @@ absl::Status RunRefold(const Invocation& invocation) {
       "%d.\n",
       config.run, refolded.version, config.run, invocation.Get("without"),
       number);
-  RETURN_IF_ERROR(WriteHfDirectory(fs, out, contents));
+  RETURN_IF_ERROR(WriteHfDirectory(SharedFileSystem(), out, contents));
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;

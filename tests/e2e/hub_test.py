@@ -277,7 +277,7 @@ class HubNames(Case):
             return {p.stat().st_mode & 0o777 for p in root.rglob("*")}
 
         self.assertEqual(modes(self.cache), {0o664, 0o775})
-        self.assertEqual({mode & 0o022 for mode in modes(self.dir / "state/security")}, {0})
+        self.assertEqual(modes(self.dir / "state"), {0o600, 0o700})
 
     def test_a_tokenizer_is_downloaded_ahead(self):
         tokenizer = {name: data for name, data in self.files.items() if "token" in name}

@@ -16,6 +16,7 @@
 #include "common/hub/hub.h"
 #include "common/io/file_system.h"
 #include "common/io/pattern.h"
+#include "common/io/shared_file_system.h"
 #include "common/model/hf_directory.h"
 #include "common/model/shapes.h"
 #include "common/model/tokenizer_files.h"
@@ -174,7 +175,7 @@ std::string ReportJson(const LocalReport& report) {
 
 int TrainAndReport(const TrainLocalArguments& a) {
   const absl::StatusOr<LocalReport> report =
-      RunLocal(FileSystem::Posix(), Clock::Real(), a.run,
+      RunLocal(SharedFileSystem(), Clock::Real(), a.run,
                [&](const LocalStep& step) { PrintStep(a, step); });
   if (!report.ok()) {
     absl::FPrintF(stderr, "train-local: %s\n", report.status().message());

@@ -9,6 +9,7 @@
 #include "absl/strings/strip.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "worker/update/private_scratch.h"
 
 namespace diloco {
 namespace {
@@ -98,6 +99,7 @@ uint64_t SequenceOfShare(const std::string& name) {
 
 absl::Status CheckShareDirectory(const std::string& dir, int rank) {
   if (rank == 0 || dir.empty()) return absl::OkStatus();
+  MakeScratchPrivate(dir);
   FileSystem* const fs = FileSystem::Posix();
   const std::string path = JoinPath(dir, absl::StrCat("probe.rank-", rank));
   absl::Status status = fs->CreateDirs(dir);

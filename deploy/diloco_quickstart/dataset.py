@@ -58,7 +58,6 @@ def prepare(
     data.parent.mkdir(parents=True, exist_ok=True)
     partial = Path(tempfile.mkdtemp(prefix=f"{data.name}.partial-", dir=data.parent))
     try:
-        partial.chmod(0o755)
         if corpus:
             say(f"text: {corpus.path}")
         _tokenize(machine, partial, corpus or _write_bible(machine, partial), model, workers)

@@ -29,7 +29,7 @@ def _make_numbered_directory(base: Path, name: str) -> Path:
     while True:
         directory = base / f"{name}-{number}"
         try:
-            directory.mkdir()
+            directory.mkdir(mode=0o700)
         except FileExistsError:
             number += 1
         else:

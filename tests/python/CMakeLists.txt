@@ -5,7 +5,7 @@ set(short_tests equivalence_test run_test failure_test loops_test examples_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
   long_runs_test one_round_test boxes_test layouts_test sites_test doctor_test mapping_test entries_test
   supervision_test package_test buffers_test overlap_test overlapped_steps_test settings_test
-  scratch_test train_test)
+  scratch_test train_test permissions_test)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -k compiled)

@@ -69,6 +69,15 @@ class Rows(Case):
             rows = self.prepared(f"--dataset_name utf-8.txt {flags}").train_dataset
             self.assertEqual(self.texts(rows), wanted)
 
+    def test_other_users_cannot_reach_the_cached_rows(self) -> None:
+        self.addCleanup(os.umask, os.umask(0o022))
+        write_rows("rows.jsonl", [chat("q", "a")])
+        Path("book.txt.gz").write_bytes(gzip.compress(BOOK.encode()))
+        for name in ("rows.jsonl", "book.txt.gz"):
+            self.assertTrue(self.prepared(f"--dataset_name {name}").train_dataset.cache_files)
+        [own] = Path(self.home.path("cache")).iterdir()
+        self.assertEqual(own.stat().st_mode & 0o777, 0o700)
+
     def test_each_file_of_a_directory_is_a_text_and_is_read_again_after_an_edit(self) -> None:
         os.mkdir("books")
         Path("books/a.txt").write_text("one\r\ntwo", "utf-16")

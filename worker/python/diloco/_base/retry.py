@@ -8,14 +8,15 @@ import contextlib
 import os
 from pathlib import Path
 
+from .private import private_file
+
 _VARIABLE = "DILOCO_RETRY_FILE"
 
 
 def request_retry() -> None:
     if name := os.environ.get(_VARIABLE):
         with contextlib.suppress(OSError):  # This must not hide the failure itself.
-            Path(name).parent.mkdir(parents=True, exist_ok=True)
-            Path(name).touch()
+            private_file(Path(name))
 
 
 def withdraw_retry() -> None:

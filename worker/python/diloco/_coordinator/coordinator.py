@@ -21,6 +21,7 @@ import torch.distributed as dist
 from .._base.errors import DilocoError
 from .._base.invitations import TOKEN_VARIABLE, invite, operator_variable
 from .._base.log import logger
+from .._base.private import make_private, private_directory, private_file
 from .._base.programs import dilococtl, find_program
 from .._export.initial import load_export, save_initial
 from .._model.tensors import Exclude
@@ -270,7 +271,7 @@ class Coordinator:
     def _worker_environment(self, name: str) -> dict[str, str]:
         """The token is always new, since the worker may have lost its earlier certificate."""
         scratch = self.directory / "scratch" / name
-        scratch.mkdir(parents=True, exist_ok=True)  # A `$` in a missing path would be expanded.
+        private_directory(scratch)  # A `$` in a missing path would be expanded.
         return {
             "DILOCO_COORDINATOR": self.address,
             "DILOCO_NAME": name,
@@ -300,8 +301,9 @@ class Coordinator:
             )
         else:
             undo.callback(self._remove_new_run)
-        self.directory.mkdir(parents=True, exist_ok=True)
-        self._run_file.write_text(self._text, encoding="utf-8")
+        private_file(self._run_file).write_text(self._text, encoding="utf-8")
+        own = self._run_file, self._initial, self._log, self._state, self.directory / "scratch"
+        make_private(self.directory, own)
         if self._state.exists():
             logger.warning("resuming the run in %s, with its weights", self.directory)
         elif isinstance(self._model, torch.nn.Module):

@@ -15,6 +15,7 @@ from pathlib import Path
 from .._base.bridge import log_entry
 from .._base.errors import DilocoError
 from .._base.log import logger
+from .._base.private import private_file
 from .._base.watchdog import waiting_for
 
 _POLL_SECONDS = 0.1
@@ -97,7 +98,7 @@ class Daemon:
 
     def _lines(self) -> Iterator[bytes]:
         """Starts the daemon, and follows its log until it exits."""
-        with self._log.open("ab") as output, self._log.open("rb") as log:
+        with private_file(self._log).open("ab") as output, self._log.open("rb") as log:
             log.seek(0, os.SEEK_END)
             self._process = subprocess.Popen(
                 [*self._command, "--log-format", "json"],

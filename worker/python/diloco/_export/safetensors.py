@@ -14,6 +14,7 @@ from typing import NamedTuple
 import torch
 
 from .._base.errors import DilocoError
+from .._base.private import private_file
 from .._base.ranks import Ranks
 
 # The safetensors library stores tensors in this order, which aligns each of them.
@@ -58,8 +59,7 @@ def write_safetensors(
 
 
 def _write(path: Path, header: bytes, chunks: Iterator[torch.Tensor]) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_name(f".{path.name}.{os.getpid()}")
+    partial = private_file(path.with_name(f".{path.name}.{os.getpid()}"))
     try:
         with partial.open("wb") as file:
             file.write(header)

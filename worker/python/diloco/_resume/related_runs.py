@@ -9,6 +9,8 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from .._base.private import close_to_others, private_file
+
 RUN_DIGITS = 12  # A rollback or a restore keeps this much of the lineage.
 _FAMILY_DIGITS = 8  # A fork that continues a run keeps this much.
 
@@ -20,6 +22,7 @@ def state_directory(scratch: Path, lineage: str, position: int) -> Path:
     """
     first = scratch / "python"  # The first run of a family saves here.
     owner_file = scratch / "python.run"  # This file names that run.
+    close_to_others(first)
     run = lineage[:RUN_DIGITS]
     owner = ""
     for path in (first / "finished", owner_file):  # Release 0.3.0 writes only the first.
@@ -27,8 +30,7 @@ def state_directory(scratch: Path, lineage: str, position: int) -> Path:
             owner = path.read_text()[:RUN_DIGITS] or owner
     if owner == run or owner[:_FAMILY_DIGITS] != run[:_FAMILY_DIGITS]:
         with contextlib.suppress(OSError):
-            scratch.mkdir(parents=True, exist_ok=True)
-            owner_file.write_text(run)
+            private_file(owner_file).write_text(run)
         return first
     own = scratch / f"python-{run}"
     if not own.exists():

@@ -20,6 +20,7 @@ import torch
 
 from .._base.errors import DilocoError
 from .._base.log import logger
+from .._base.private import private_file
 from .._base.ranks import Ranks
 from .._base.watchdog import notify
 from .._data.marks import FORMAT, Marks, load_saved
@@ -255,7 +256,7 @@ class Resume:
         """Records that the run has finished, so that another run may use the directory."""
         if self._directory.exists():
             with self._reported("write"):
-                self._finished_path.write_text(lineage)
+                private_file(self._finished_path).write_text(lineage)
 
     def _clear(self) -> None:
         """Makes room for a new start. Local tensors are set aside, as the run has no copy."""
@@ -415,7 +416,7 @@ class Resume:
     def _write(self, path: Path, contents: Callable[[], object]) -> None:
         partial = path.with_name(f".{path.name}.{self._ranks.rank}")
         with self._reported("write"):
-            path.parent.mkdir(parents=True, exist_ok=True)
+            private_file(partial)
             try:
                 torch.save(contents(), partial)
                 partial.replace(path)

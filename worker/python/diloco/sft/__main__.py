@@ -36,6 +36,7 @@ try:
     from trl.scripts.sft import make_parser
 
     from ..huggingface import _SHARED_CORPUS, _check_arguments
+    from .cache import use_private_cache
     from .check import CheckedTrainer
     from .output import prepare_output, save_model
     from .plan import PLAN_FILE, PLAN_FORMAT, Plan, train
@@ -214,6 +215,7 @@ def _site_command(flags: list[str], has_data: bool) -> str:
 def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
     """Loads this site's rows, trains until the run ends, and saves the final model."""
     set_seed(args.seed)
+    use_private_cache(script, mixture)
     splits = load_splits(script, args, mixture)
     if args.assistant_only_loss is None:
         args.assistant_only_loss = "messages" in next(iter(splits[0]))

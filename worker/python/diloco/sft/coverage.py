@@ -13,6 +13,7 @@ import torch
 from transformers import TrainerCallback
 
 from .._base.log import logger
+from .._base.private import private_file
 from .._base.watchdog import notify
 from .._resume.related_runs import RUN_DIGITS
 from .._worker.session import Session
@@ -97,8 +98,7 @@ class Coverage(TrainerCallback):
             return
         step = _Step(self._session._lineage, self._session.version, self._session.position, rows)
         try:
-            self._path.parent.mkdir(parents=True, exist_ok=True)
-            with self._path.open("a") as file:
+            with private_file(self._path).open("a") as file:
                 print(json.dumps(step), file=file)
         except OSError as error:
             self._path = None

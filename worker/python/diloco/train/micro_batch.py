@@ -10,6 +10,7 @@ import torch
 
 from .._base.errors import TemporaryDilocoError
 from .._base.log import logger
+from .._base.private import private_file
 from .._base.ranks import Ranks
 from .architecture import Description, UsageError
 from .placement import Machine, Placement, token_bytes
@@ -78,8 +79,7 @@ class MicroBatch:
             )
             return
         with contextlib.suppress(OSError):
-            self._failure.parent.mkdir(parents=True, exist_ok=True)
-            self._failure.write_text(str(failed))
+            private_file(self._failure).write_text(str(failed))
         raise TemporaryDilocoError(
             f"out of memory on {self._placement.device}, and FSDP2 cannot repeat a pass; start the "
             f"site again, which then uses {change}"

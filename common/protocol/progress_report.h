@@ -36,6 +36,10 @@ struct ProbeReport {
   uint64_t tokens = 0;  // Tokens evaluated; 0 if there was no slice.
 };
 
+// A mixture of experts reports these figures of StepResult among its metrics.
+inline constexpr char kExpertLoadMetric[] = "expert_load";
+inline constexpr char kCollapsedLayersMetric[] = "collapsed_layers";
+
 struct ProgressReport {
   std::string state;  // training, uploading, waiting, ...
 
@@ -107,6 +111,12 @@ struct ProgressReport {
   double discarded_seconds = 0;
 
   std::optional<TextReport> text = {};
+
+  // Returns the value of a name in `metrics`, or 0 if it is absent.
+  double Metric(const std::string& name) const {
+    const auto found = metrics.find(name);
+    return found == metrics.end() ? 0 : found->second;
+  }
 };
 
 }  // namespace diloco

@@ -36,6 +36,7 @@ nlohmann::json WorkerJson(const WorkerSnapshot& worker, absl::Duration uptime) {
           {"utilisation", Rounded(worker.utilisation)},
           {"ranks", IfMeasured(beat.ranks)},
           {"mfu", Rounded(IfMeasured(beat.mfu))},
+          {"expert_load", Rounded(IfMeasured(beat.Metric(kExpertLoadMetric)))},
           {"memory_bytes",
            IfMeasured(static_cast<double>(beat.device_memory_bytes))},
           {"upload_seconds", Rounded(IfMeasured(report.upload_seconds))},

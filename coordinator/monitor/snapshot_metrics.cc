@@ -199,6 +199,12 @@ constexpr WorkerMetric kWorkerMetrics[] = {
      [](const WorkerSnapshot& w) {
        return One(IfMeasured(w.report.progress.grad_norm));
      }},
+    {"diloco_coordinator_worker_expert_load_ratio",
+     "Recent load of the worker's busiest expert, as a multiple of an even "
+     "share.",
+     [](const WorkerSnapshot& w) {
+       return One(IfMeasured(w.report.progress.Metric(kExpertLoadMetric)));
+     }},
     {"diloco_coordinator_worker_pseudogradient_norm",
      "L2 norm of the worker's latest pseudo-gradient.",
      [](const WorkerSnapshot& w) { return One(w.norm); }},

@@ -36,15 +36,21 @@ struct HealthFinding {
     kStall,
     kFailingJob,
     kSettings,
-    kWorseningSite
+    kWorseningSite,
+    kCollapsedExperts
   };
   static constexpr const char* kNames[] = {
-      "diverging",     "not_advancing",  "odd_worker",   "disk",
-      "certificate",   "store",          "waiting",      "stuck_worker",
-      "absent_site",   "repeating_data", "lost_version", "validation_rising",
-      "mixture",       "unused_gpu",     "checkpoint",   "lagging_worker",
-      "text",          "stall",          "failing_job",  "settings",
-      "worsening_site"};
+      "diverging",      "not_advancing",
+      "odd_worker",     "disk",
+      "certificate",    "store",
+      "waiting",        "stuck_worker",
+      "absent_site",    "repeating_data",
+      "lost_version",   "validation_rising",
+      "mixture",        "unused_gpu",
+      "checkpoint",     "lagging_worker",
+      "text",           "stall",
+      "failing_job",    "settings",
+      "worsening_site", "collapsed_experts"};
 
   Kind kind = kDiverging;
   std::string worker;  // The worker concerned; empty unless there is just one.

@@ -61,6 +61,15 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
                         progress.gpu_trouble,
                         ". If that is intended, set device: cpu")});
     }
+    if (const double layers = progress.Metric(kCollapsedLayersMetric);
+        layers > 0) {
+      findings_.push_back(
+          {HealthFinding::kCollapsedExperts, worker.name,
+           absl::StrCat("at worker ", worker.name,
+                        ", most experts get almost no tokens in ", layers,
+                        " of the model's layers. Check that its text is "
+                        "varied, or lower train.optimizer.lr")});
+    }
     if (progress.state == "probing" && still >= kLongFirstStep) {
       findings_.push_back(
           {HealthFinding::kLaggingWorker, worker.name,

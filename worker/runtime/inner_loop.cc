@@ -222,16 +222,22 @@ absl::Status InnerSteps::TrainStep(
   s_.metrics.mfu->Set(s_.progress.mfu);
   s_.metrics.memory_bytes->Set(result.memory_bytes);
   s_.metrics.step_seconds->Observe(seconds);
+  std::string experts;
+  if (result.expert_load > 0) {
+    s_.progress.metrics[kExpertLoadMetric] = result.expert_load;
+    s_.progress.metrics[kCollapsedLayersMetric] = result.collapsed_layers;
+    experts = absl::StrFormat(" | expert load %.2f", result.expert_load);
+  }
   s_.Report("training");
   LogStep(view,
           absl::StrFormat("loss %.4f | gnorm %.3f | lr %.2e | %.1f ms | %.0f "
                           "tok/s | data %.1f%% | "
-                          "schedule at %.1f%% | mfu %.1f%% | mem %.2f GB",
+                          "schedule at %.1f%% | mfu %.1f%% | mem %.2f GB%s",
                           result.loss, result.grad_norm, lr, seconds * 1e3,
                           static_cast<double>(tokens) / std::max(seconds, 1e-9),
                           100 * data_seconds / std::max(seconds, 1e-9),
                           100 * progress, 100 * s_.progress.mfu,
-                          result.memory_bytes / 1e9));
+                          result.memory_bytes / 1e9, experts));
   return absl::OkStatus();
 }
 

@@ -42,7 +42,12 @@ struct StepResult {
   double seconds_at_peak = 0;
   uint64_t memory_bytes = 0;  // The peak on the device so far.
   uint64_t memory_total_bytes = 0;
-  // What such a replica used instead of the given rate and number of windows.
+  // For a mixture of experts: the recent load of the busiest expert, as a
+  // multiple of an even share, and the layers in which most experts are idle.
+  double expert_load = 0;
+  int collapsed_layers = 0;
+  // What a replica with its own schedule and data used instead of the given
+  // rate and number of windows.
   std::optional<double> own_lr = std::nullopt;
   std::optional<int64_t> own_windows = std::nullopt;
 };

@@ -31,6 +31,12 @@ const COLUMNS = [
   { key: 'tokens_per_second', label: 'Tokens/s', format: formatCount, hint: 'Speed while training' },
   { key: 'utilisation', label: 'Utilisation', format: formatPercent, hint: 'Time spent training' },
   { key: 'mfu', label: 'MFU', format: formatPercent, hint: 'Model FLOPs utilisation while training' },
+  {
+    key: 'expert_load',
+    label: 'Expert load',
+    format: orDash((load) => load.toFixed(2)),
+    hint: 'Recent load of the busiest expert, as a multiple of an even share',
+  },
   { key: 'memory_bytes', label: 'Peak memory', format: formatBytes },
   { key: 'upload_seconds', label: 'Last upload', format: formatDuration },
   {

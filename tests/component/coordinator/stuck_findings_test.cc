@@ -44,6 +44,14 @@ TEST_CASE("a worker that waits, steps or transfers is not named") {
                  [](auto& now) { now.bytes_received += 500'000; }));
 }
 
+TEST_CASE("a worker is named while a layer of its mixture has collapsed") {
+  for (const int layers : {0, 1}) {
+    CHECK(IsNamed("training", 0, [layers](ProgressReport& now) {
+            now.metrics[kCollapsedLayersMetric] = layers;
+          }) == (layers > 0));
+  }
+}
+
 TEST_CASE("a worker that the store keeps failing is named until it recovers") {
   std::vector<WorkerReport> workers(1);
   workers[0].name = "w";

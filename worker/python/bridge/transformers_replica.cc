@@ -61,6 +61,8 @@ absl::StatusOr<StepResult> TransformersReplica::Step(const Batch& batch,
   result.skipped = !std::isfinite(result.loss + result.grad_norm);
   reply.at("memory_bytes").get_to(result.memory_bytes);
   reply.at("memory_total_bytes").get_to(result.memory_total_bytes);
+  result.expert_load = reply.value("expert_load", 0.0);
+  result.collapsed_layers = reply.value("collapsed_layers", 0);
   if (!result.skipped) set_optimizer_steps(optimizer_steps() + 1);
   return result;
 }

@@ -227,7 +227,7 @@ absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
   const CancelFlag never = false;
   Instant end = options.clock->Now() + config.connect_timeout;
   for (bool first = true;; first = false) {
-    auto text = port->ReadText({.name = name, .bytes = 1 << 20}, never);
+    auto text = port->ReadText({.name = name, .bytes = 1 << 28}, never);
     const absl::Status& status = text.status();
     if (status.ok()) return text;
     if (absl::IsNotFound(status) || absl::IsInvalidArgument(status)) return "";

@@ -50,7 +50,7 @@ enum class DaemonEnd { kRunFinished, kLeft, kLeftIdle };
 absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
                                     CoordinatorPort** connected = nullptr);
 
-// Enrols if necessary, and reads a small named file of the run without joining.
+// Enrols if necessary, and reads a named file of the run without joining.
 // Returns "" if the run or the coordinator's release has no such file.
 absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
                                          const std::string& name);

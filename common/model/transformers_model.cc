@@ -72,7 +72,7 @@ absl::Status ApplyTrainerJson(absl::string_view text, ModelConfig& model) {
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), kTrainerAttachment));
   const auto root = nlohmann::json::parse(text, nullptr, false);
   TrainerJsonReader in(root);
-  in.Count("format", 1, 1);
+  in.Count("format", 1, 2);
   model.vocab = in.Count("vocab", 2, kMaxLength);
   model.max_positions = in.Count("positions", 1, kMaxLength);
   model.bos_ids = in.Ids("bos_ids");

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "absl/strings/str_join.h"
+#include "absl/strings/strip.h"
 #include "common/base/logging.h"
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
@@ -28,6 +29,29 @@ absl::StatusOr<std::string> ValidationDocumentsOfRun(
       return absl::StrJoin(text.recipe.held_out, " ");
   }
   return absl::NotFoundError("the run has no such file");
+}
+
+// Whether `name` is an attachment with tensors that no round changes.
+bool HoldsConstants(absl::string_view name) {
+  if (!absl::ConsumeSuffix(&name, ".safetensors")) return false;
+  return name == "constants" ||
+         (absl::ConsumePrefix(&name, "frozen-") &&
+          name.find_first_not_of("0123456789") == absl::string_view::npos);
+}
+
+absl::StatusOr<std::string> ReadAttachmentRange(
+    const CoordinatorOptions& options, const TextRange& range) {
+  const std::string path =
+      JoinPath(options.state_dir, "inputs/model/files/" + range.name);
+  if (!options.fs->Exists(path))
+    return absl::NotFoundError("the run has no such file");
+  ASSIGN_OR_RETURN(const auto file, options.fs->OpenForRead(path));
+  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
+  if (range.offset >= size) return std::string();
+  const uint64_t left = size - range.offset;
+  std::string bytes(range.bytes < left ? range.bytes : left, '\0');
+  RETURN_IF_ERROR(file->ReadAt(range.offset, absl::MakeSpan(bytes)));
+  return bytes;
 }
 
 }  // namespace
@@ -90,6 +114,8 @@ absl::StatusOr<std::string> ServedText::Read(const std::string& worker,
   if (range.name == kDocumentEndName &&
       options_.fs->Exists(JoinPath(options_.state_dir, kTextDefaultsMark)))
     return range.offset > 0 ? "" : absl::StrCat(options_.settings.document_end);
+  if (!options_.trainer_json.empty() && HoldsConstants(range.name))
+    return ReadAttachmentRange(options_, range);
   if (range.name == kSiteValidationName) {
     const std::string path =
         JoinPath(options_.state_dir, "inputs/" + range.name);

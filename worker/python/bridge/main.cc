@@ -96,6 +96,10 @@ nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
 absl::StatusOr<DaemonEnd> SendPlan(PythonClient& client,
                                    const nlohmann::json& hello) {
   ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
+  if (const std::string name = hello.value("attachment", ""); !name.empty()) {
+    RETURN_IF_ERROR(SendConstants(client.link, config, name));
+    return DaemonEnd::kLeft;
+  }
   if (hello.contains("trainer")) {
     RETURN_IF_ERROR(hello.contains("wants_settings")
                         ? SendMachineSettings(client.link, config)

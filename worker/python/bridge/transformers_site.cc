@@ -75,6 +75,14 @@ absl::Status SendArchitecture(ClientLink& link, WorkerConfig config) {
   return link.Send({{"op", "plan"}, {"text", *text}});
 }
 
+absl::Status SendConstants(ClientLink& link, WorkerConfig config,
+                           const std::string& name) {
+  const auto bytes = FetchRunFile(config, name);
+  if (ShutdownRequested()) return absl::OkStatus();
+  RETURN_IF_ERROR(bytes.status());
+  return link.Send({{"op", "plan"}, {"bytes", bytes->size()}}, *bytes);
+}
+
 absl::StatusOr<DaemonEnd> RunTransformersSite(WorkerConfig& config,
                                               AgentOptions options) {
   CoordinatorPort* port = nullptr;

@@ -19,6 +19,10 @@ absl::Status SendMachineSettings(ClientLink& link, const WorkerConfig& config);
 // Sends Python the run's trainer.json. The worker enrols, but does not join.
 absl::Status SendArchitecture(ClientLink& link, WorkerConfig config);
 
+// Sends Python an attachment with constants, or no bytes if the run lacks it.
+absl::Status SendConstants(ClientLink& link, WorkerConfig config,
+                           const std::string& name);
+
 // Trains until the run finishes or the worker leaves.
 absl::StatusOr<DaemonEnd> RunTransformersSite(WorkerConfig& config,
                                               AgentOptions options);

@@ -15,6 +15,7 @@
 #include "common/io/remove_tree.h"
 #include "common/model/added_tokens.h"
 #include "common/model/byte_tokenizer.h"
+#include "common/model/checkpoint_layout.h"
 #include "common/model/hf_directory.h"
 #include "common/model/hf_tokenizer.h"
 #include "common/model/safetensors.h"
@@ -210,7 +211,9 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
   const bool has_no_tokenizer =
       std::ranges::all_of(files, [](const auto& file) {
         return file.first == kHfGenerationConfig ||
-               file.first == "config.json" || file.first.ends_with(".py");
+               file.first == "config.json" || file.first.ends_with(".py") ||
+               file.first == kCheckpointLayoutFile ||
+               file.first.ends_with(".safetensors");
       });
   if (has_no_tokenizer && contents.config.vocab == kByteVocab &&
       !contents.config.HasOwnLoop()) {
@@ -331,6 +334,14 @@ absl::StatusOr<std::vector<FrozenTensor>> TakeFrozen(FileSystem* fs,
       } else {
         tensor->shape[0] += static_cast<int64_t>(entry.shape[0]);
       }
+      if (entry.dtype != "F32" && entry.dtype != "BF16" &&
+          entry.dtype != "F16") {
+        std::string bytes(entry.end - entry.begin, '\0');
+        RETURN_IF_ERROR(file.ReadBytes(entry, absl::MakeSpan(bytes)));
+        tensor->dtype = entry.dtype;
+        tensor->bytes += bytes;
+        continue;
+      }
       tensor->values.resize(tensor->values.size() + entry.elements);
       RETURN_IF_ERROR(file.ReadFloats(
           entry, absl::MakeSpan(tensor->values).last(entry.elements)));
@@ -375,17 +386,16 @@ std::vector<SafetensorsTensor> AllTensors(
 }
 
 // By name, as many to a file as fit.
-std::vector<std::vector<SafetensorsTensor>> ToShards(
-    const HfExport& contents, std::vector<SafetensorsTensor> tensors) {
+std::vector<std::vector<ExportTensor>> ToShards(
+    const HfExport& contents, std::vector<ExportTensor> tensors) {
   std::sort(tensors.begin(), tensors.end(),
-            [](const SafetensorsTensor& a, const SafetensorsTensor& b) {
-              return a.name < b.name;
+            [](const ExportTensor& a, const ExportTensor& b) {
+              return a.tensor.name < b.tensor.name;
             });
-  std::vector<std::vector<SafetensorsTensor>> shards;
+  std::vector<std::vector<ExportTensor>> shards;
   uint64_t filled = 0;
-  for (SafetensorsTensor& tensor : tensors) {
-    const uint64_t bytes =
-        tensor.values.size() * BytesOf(contents.type) + tensor.bytes.size();
+  for (ExportTensor& tensor : tensors) {
+    const uint64_t bytes = tensor.Bytes(contents.type);
     if (shards.empty() || filled + bytes > contents.shard_bytes) {
       shards.emplace_back();
       filled = 0;
@@ -399,25 +409,32 @@ std::vector<std::vector<SafetensorsTensor>> ToShards(
 absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
                           const HfExport& contents,
                           const std::vector<SafetensorsTensor>& all) {
-  std::vector<std::vector<SafetensorsTensor>> shards = ToShards(contents, all);
+  const std::string record_path = JoinPath(dir, kCheckpointLayoutFile);
+  std::string record;
+  if (fs->Exists(record_path)) {
+    ASSIGN_OR_RETURN(record, ReadFile(fs, record_path));
+    // Only diloco.load_export reads the record from an export.
+    if (!contents.config.named_tensors)
+      RETURN_IF_ERROR(fs->Remove(record_path));
+  }
+  ASSIGN_OR_RETURN(std::vector<ExportTensor> planned,
+                   PlanExportTensors(record, all, contents.type));
+  const auto shards = ToShards(contents, std::move(planned));
   if (shards.size() == 1) {
-    return WriteSafetensors(fs, JoinPath(dir, "model.safetensors"),
-                            std::move(shards[0]), contents.type,
-                            contents.cancel);
+    return WriteExportTensors(fs, JoinPath(dir, "model.safetensors"), shards[0],
+                              contents.type, contents.cancel);
   }
   OrderedJson map;
   uint64_t total = 0;
   for (size_t i = 0; i < shards.size(); ++i) {
     const std::string name =
         absl::StrFormat("model-%05d-of-%05d.safetensors", i + 1, shards.size());
-    for (const SafetensorsTensor& tensor : shards[i]) {
-      map[tensor.name] = name;
-      total +=
-          tensor.values.size() * BytesOf(contents.type) + tensor.bytes.size();
+    for (const ExportTensor& each : shards[i]) {
+      map[each.tensor.name] = name;
+      total += each.Bytes(contents.type);
     }
-    RETURN_IF_ERROR(WriteSafetensors(fs, JoinPath(dir, name),
-                                     std::move(shards[i]), contents.type,
-                                     contents.cancel));
+    RETURN_IF_ERROR(WriteExportTensors(fs, JoinPath(dir, name), shards[i],
+                                       contents.type, contents.cancel));
   }
   OrderedJson index;
   index["metadata"]["total_size"] = total;
@@ -498,21 +515,27 @@ absl::Status CorrectAttachedConfig(FileSystem* fs, const std::string& dir,
   if (!json.is_object())
     return absl::InvalidArgumentError("config.json is no JSON object");
   json["dtype"] = TorchName(type);
+  for (OrderedJson& part : json) {
+    if (part.contains("dtype")) part["dtype"] = TorchName(type);
+  }
+  // A model with other parts, such as a vision tower, nests its language model.
+  const bool is_nested = json.value("text_config", OrderedJson()).is_object();
+  OrderedJson& language = is_nested ? json["text_config"] : json;
   // A reader that lacks rope_parameters would silently use its default RoPE.
-  if (const OrderedJson rope = json.value("rope_parameters", OrderedJson());
+  if (const OrderedJson rope = language.value("rope_parameters", OrderedJson());
       rope.contains("rope_theta")) {
-    json["rope_theta"] = rope["rope_theta"];
+    language["rope_theta"] = rope["rope_theta"];
     if (rope.value("rope_type", OrderedJson("default")) != "default")
-      json["rope_scaling"] = rope;
+      language["rope_scaling"] = rope;
   }
   // Some architectures compute with the padding token, so that stays.
   for (const auto& [key, value] :
        {std::pair("bos_token_id", TokenIds(config.bos_ids, ids.bos)),
         std::pair("eos_token_id", TokenIds(config.eos_ids, ids.eos))}) {
-    if (!value.is_null()) json[key] = value;
+    if (!value.is_null()) language[key] = value;
   }
   if (model.is_new && !model.context_key.empty())
-    json[model.context_key] = config.max_positions;
+    language[model.context_key] = config.max_positions;
   RETURN_IF_ERROR(WriteText(fs, dir, "config.json", Dump(json)));
   if (!model.is_new) return absl::OkStatus();
   return WriteText(fs, dir, kHfGenerationConfig,

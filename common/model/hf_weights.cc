@@ -260,6 +260,43 @@ absl::Status CheckHfWeights(FileSystem* fs, const std::string& dir,
   return absl::OkStatus();
 }
 
+absl::StatusOr<std::string> RecordHfLayout(FileSystem* fs,
+                                           const std::string& dir,
+                                           const ModelConfig& config) {
+  ASSIGN_OR_RETURN(const Shards shards, OpenShards(fs, dir));
+  const bool has_16_bits =
+      std::ranges::any_of(shards.tensors, [](const auto& tensor) {
+        return SafetensorsDtypeBits(tensor.second.second->dtype) == 16;
+      });
+  nlohmann::json tensors = nlohmann::json::object();
+  for (const auto& [name, place] : shards.tensors) {
+    // A tied matrix that is stored only as the head becomes the embedding.
+    if (name == kHead && !shards.tensors.contains(kEmbedding)) continue;
+    const SafetensorsEntry& stored = *place.second;
+    const bool keeps_fp32 = has_16_bits && stored.dtype == "F32";
+    if (IsDerived(name)) {
+      std::vector<float> values(stored.elements);
+      RETURN_IF_ERROR(shards.readers[place.first].ReadFloats(
+          stored, absl::MakeSpan(values)));
+      if (values.empty() || !std::ranges::all_of(values, [](float value) {
+            return std::isfinite(value);
+          }))
+        continue;
+      tensors[name]["shape"] = stored.shape;
+      tensors[name]["values"] = values;
+    } else if (config.tied && shards.tensors.contains(kHead) &&
+               (name == kHead || name == kEmbedding)) {
+      tensors[name]["from"] = kEmbedding;
+    } else if (keeps_fp32) {
+      tensors[name]["from"] = name;
+    }
+    if (keeps_fp32)
+      tensors[name]["fp32"] = nlohmann::json::array({"bf16", "fp16"});
+  }
+  if (tensors.empty()) return std::string();
+  return absl::StrCat(R"({"format":1,"tensors":)", tensors.dump(), "}");
+}
+
 std::vector<std::string> HfTokenizerFiles(FileSystem* fs,
                                           const std::string& dir) {
   std::vector<std::string> files;

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "common/io/file_system.h"
 #include "common/model/model_config.h"
 #include "common/tensor/layout.h"
@@ -21,6 +22,12 @@ absl::Status ReadHfRange(FileSystem* fs, const std::string& dir,
 // weights in memory at a time.
 absl::Status CheckHfWeights(FileSystem* fs, const std::string& dir,
                             const ModelConfig& config, const Layout& layout);
+
+// Returns the record (checkpoint_layout.h) that gives an export the tensors of
+// `dir`, or an empty text if it has them without one.
+absl::StatusOr<std::string> RecordHfLayout(FileSystem* fs,
+                                           const std::string& dir,
+                                           const ModelConfig& config);
 
 }  // namespace diloco
 

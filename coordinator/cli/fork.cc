@@ -12,6 +12,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/corpus/recipe.h"
+#include "common/model/checkpoint_layout.h"
 #include "common/model/fragments.h"
 #include "common/tensor/layout.h"
 #include "coordinator/cli/branch_file.h"
@@ -184,6 +185,18 @@ absl::Status InheritSiteValidation(const std::string& trunk,
       fs, JoinPath(RunInputsDir(fork.state.dir), kSiteValidationName), content);
 }
 
+// The checkpoint from which the trunk recorded its layout may be gone.
+absl::Status InheritLayoutRecord(const std::string& trunk,
+                                 const RunConfig& fork) {
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string path = JoinPath(RunInputsDir(trunk), kCheckpointLayoutFile);
+  if (!fs->Exists(path)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::string record, ReadFile(fs, path));
+  return WriteFileAtomic(
+      fs, JoinPath(RunInputsDir(fork.state.dir), kCheckpointLayoutFile),
+      record);
+}
+
 absl::Status InheritContext(const std::string& trunk, const RunConfig& fork) {
   FileSystem* const fs = FileSystem::Posix();
   SettingValues settings =
@@ -206,6 +219,7 @@ absl::Status WriteInputs(const ForkRequest& request, RunConfig fork,
       fs->Exists(JoinPath(request.trunk_dir, kTextDefaultsMark)))
     RETURN_IF_ERROR(MarkTextDefaults(fs, dir));
   RETURN_IF_ERROR(SaveRunInputs(fs, fork));
+  RETURN_IF_ERROR(InheritLayoutRecord(request.trunk_dir, fork));
   RETURN_IF_ERROR(InheritContext(request.trunk_dir, fork));
   return InheritSiteValidation(request.trunk_dir, fork);
 }

@@ -9,7 +9,9 @@
 #include "common/corpus/run_text.h"
 #include "common/data/dataset_manifest.h"
 #include "common/io/remove_tree.h"
+#include "common/model/checkpoint_layout.h"
 #include "common/model/hf_directory.h"
+#include "common/model/hf_weights.h"
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
@@ -90,6 +92,20 @@ absl::Status SaveEvalSets(FileSystem* fs, const RunConfig& config) {
   return absl::OkStatus();
 }
 
+// The built-in trainer's record of its checkpoint's layout.
+std::string SavedLayoutRecord(const std::string& state_dir) {
+  return JoinPath(RunInputsDir(state_dir), kCheckpointLayoutFile);
+}
+
+// Weights that cannot be read either fail the start, or are no longer needed.
+absl::Status SaveLayoutRecord(FileSystem* fs, const RunConfig& config) {
+  const std::string path = SavedLayoutRecord(config.state.dir);
+  if (fs->Exists(path)) return absl::OkStatus();
+  const std::string record =
+      RecordHfLayout(fs, config.model_dir, config.model).value_or("");
+  return record.empty() ? absl::OkStatus() : WriteFileAtomic(fs, path, record);
+}
+
 // A cache may be cleared file by file.
 bool LostModelFiles(FileSystem* fs, const std::string& original,
                     const std::string& saved) {
@@ -119,7 +135,11 @@ std::vector<std::string> ExportFilesOf(FileSystem* fs,
                                        const RunConfig& config) {
   std::vector<std::string> files =
       CompleteTokenizerFiles(fs, NamedTokenizerFiles(config), config.model_dir);
-  if (!config.model.named_tensors) return files;
+  if (!config.model.named_tensors) {
+    const std::string record = SavedLayoutRecord(config.state.dir);
+    if (fs->Exists(record)) files.push_back(record);
+    return files;
+  }
   // The run file's tokenizer overrides the attached one.
   std::set<std::string> taken = {kFrozenAttachment, kPlanAttachment};
   for (const std::string& path : files) taken.insert(FlatFileName(path));
@@ -212,6 +232,7 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
     RETURN_IF_ERROR(RecordHubInput(fs, config.model_dir,
                                    SavedDir(config.state.dir, kSavedModel)));
     RETURN_IF_ERROR(save(kSavedModel, files));
+    RETURN_IF_ERROR(SaveLayoutRecord(fs, config));
   }
   if (!config.data.tokenizer_files.empty()) {
     RETURN_IF_ERROR(

@@ -33,8 +33,9 @@ struct JoinCall {
   std::vector<OfferedSource> sources = {};
   // The worker's saved state has drawn this many sequences.
   uint64_t data_cursor = 0;
-  bool takes_text = false;   // The worker has no data but the run's text.
-  std::string trainer = {};  // See AgentOptions::trainer.
+  bool takes_text = false;       // The worker has no data but the run's text.
+  std::string trainer = {};      // See AgentOptions::trainer.
+  std::string data_digest = {};  // See AgentOptions::data_digest.
 };
 
 struct JoinReply {

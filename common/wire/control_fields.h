@@ -27,7 +27,8 @@ inline absl::Status NewerThanThisBuild(absl::string_view what, int number) {
 DILOCO_FIELDS(OfferedSource, name, weight, files, tokens);
 DILOCO_FIELDS(JoinCall, run, worker, attempt, previous_session, last_seen,
               settings_digest, fresh, take_over, data_tokens, max_token,
-              data_files, tensors, sources, data_cursor, takes_text, trainer);
+              data_files, tensors, sources, data_cursor, takes_text, trainer,
+              data_digest);
 DILOCO_FIELDS(JoinReply, fencing, session, settings,
               (settings_digest, CALLED, "settings digest"),
               (lease, AS, lease_ms), (beat_every, AS, beat_ms),

@@ -50,7 +50,7 @@ std::string PeerAddress(absl::string_view peer) {
 DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
               (new_session, APART), fresh, take_over, (peer, APART),
               (files, APART), sources, data_cursor, (from_related_run, APART),
-              takes_text);
+              takes_text, data_digest);
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));

@@ -125,6 +125,25 @@ absl::Status CheckRoom(const Draft& draft, const std::string& joiner) {
                    "raise it, or remove one (dilococtl drain or evict)"));
 }
 
+// Two Python loops on the same rows would train some twice and others never.
+absl::Status CheckRowsAreOwn(const Draft& draft, const JoinEvent& event) {
+  if (event.data_digest.empty() || draft.state().finished)
+    return absl::OkStatus();
+  for (const auto& [name, other] : draft.soft().workers) {
+    if (name == event.worker || other.data_digest != event.data_digest ||
+        !LeaseAlive(draft, name)) {
+      continue;
+    }
+    return absl::FailedPreconditionError(absl::StrCat(
+        "worker ", name, " already trains on the same rows as worker ",
+        event.worker,
+        ". Give each site its own data, or restart every site with its own "
+        "part: --dataset_part I/N in diloco.sft, or dataset.shard(N, I) in a "
+        "script"));
+  }
+  return absl::OkStatus();
+}
+
 // Returns the stage that begins with this join, if the worker's data is new.
 absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
                                                   const JoinEvent& event) {
@@ -243,6 +262,7 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
     RETURN_IF_ERROR(CheckKnownName(draft, *worker, event));
   }
   RETURN_IF_ERROR(CheckRoom(draft, event.worker));
+  RETURN_IF_ERROR(CheckRowsAreOwn(draft, event));
   RETURN_IF_ERROR(CheckTextJoin(draft.policy(), worker, event));
   ASSIGN_OR_RETURN(std::vector<uint32_t> files,
                    FilesHeld(draft.policy(), event));

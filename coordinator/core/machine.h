@@ -44,6 +44,7 @@ struct JoinEvent {
   uint64_t data_cursor = 0;
   bool from_related_run = false;  // It last joined this run's trunk or a fork.
   bool takes_text = false;
+  std::string data_digest = {};  // As in JoinCall.
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {

@@ -33,6 +33,9 @@ struct AgentOptions {
   std::string tensors;
   // kTransformersTrainer if that trainer has built those tensors, or empty.
   std::string trainer;
+  // Identifies the rows of a Python loop, or is empty. The run refuses a second
+  // worker with the same digest.
+  std::string data_digest = {};
   absl::Duration checkpoint_every = absl::Minutes(5);
   bool checkpoint_with_update = false;
   // Whether a finished run drops the local steps that no round has taken.

@@ -81,6 +81,7 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
   call.takes_text = data.takes_text();
   call.tensors = s_.options.tensors;
   call.trainer = s_.options.trainer;
+  call.data_digest = s_.options.data_digest;
   Backoff backoff;
   Instant give_up = s_.options.clock->Now() + s_.options.connect_timeout;
   absl::StatusCode told = absl::StatusCode::kOk;

@@ -27,6 +27,25 @@ TEST_CASE("a repeated Join call gets the session it got before") {
   REQUIRE(run.SessionOf("a") == "one");
 }
 
+TEST_CASE("a second worker on the same rows is refused while the first runs") {
+  CoreRun run;
+  const auto join = [&run](const std::string& name, const std::string& rows) {
+    JoinEvent event;
+    event.worker = name;
+    event.attempt = absl::StrCat("attempt ", name, rows);
+    event.new_session = absl::StrCat("session ", name, rows);
+    event.data_digest = rows;
+    return run.Do(event).status;
+  };
+  REQUIRE(join("a", "rows").ok());
+  const absl::Status refusal = join("b", "rows");
+  CHECK(refusal.code() == Code::kFailedPrecondition);
+  CHECK(Contains(refusal, "worker a already trains on the same rows"));
+  CHECK(join("c", "other rows").ok());
+  run.Do(LeaveEvent{"a", "drained"});
+  CHECK(join("b", "rows").ok());
+}
+
 TEST_CASE("a Join call that comes once more after the worker left is void") {
   CoreRun run;
   JoinEvent event;

@@ -139,6 +139,7 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
   options.ranks = client.ranks;
   options.share_holders = site.share_holders();
   options.take_over = hello.value("take_over", false);
+  options.data_digest = hello.value("data_digest", "");
   options.tensors = hello.at("tensors").dump();
   // The daemon completes the worker's name before it makes a trainer.
   options.make_trainer =

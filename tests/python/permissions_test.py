@@ -67,9 +67,9 @@ class Permissions(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
 
     def start_site(self, number: int, *flags: str, token: str = "") -> None:
-        command = [harness.WORKER, "run", f"--scratch=scratch-{number}", "--threads=1", *flags]
+        command = [harness.WORKER, "run", f"--scratch=scratch-{number}", *flags]
         self.cluster.workers[number] = self.cluster.start_program(
-            command, f"worker-{number}", {"DILOCO_JOIN_TOKEN": token}
+            command, f"worker-{number}", {"DILOCO_JOIN_TOKEN": token, "OMP_NUM_THREADS": "1"}
         )
 
     def prepare_data(self) -> None:

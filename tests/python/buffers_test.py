@@ -100,13 +100,14 @@ class Buffers(unittest.TestCase):
         model.register_buffer("late", None)
         optimizer = adam(model)
         with Run(model, rounds=1) as run, self.assertLogs("diloco", "WARNING") as logs:
-            with run.worker(model, optimizer) as worker:
-                for _ in worker.batches([0]):
-                    model.late = torch.ones(2)
-                    optimizer.step()
+            with self.assertRaisesRegex(diloco.DilocoError, "gained late.*persistent=False"):
+                with run.worker(model, optimizer) as worker:
+                    for _ in worker.batches([0]):
+                        model.late = torch.ones(2)
+                        optimizer.step()
             run.export()
             diloco.load_export(model, run.path("export"))
-        self.assertRegex("".join(logs.output), "gained late.*ready: a single integer")
+        self.assertIn("ready: a single integer", "".join(logs.output))
 
     def test_a_nan_in_a_local_buffer_is_not_restored(self):
         local = {"exclude": ["1.running_*"]}

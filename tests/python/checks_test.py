@@ -105,14 +105,13 @@ class Checks(unittest.TestCase):
     def test_the_optimiser_of_another_architecture(self):
         other = nn.Linear(6, 3)
         self.optimizer = adam(other)
-        with self.assertLogs("diloco", "WARNING"):
-            self.refused("0.weight.* have not changed in 4 steps", trained=other)
+        self.refused("2 tensors that are not in the model.*lacks .*0.weight", trained=other)
 
-    def test_a_trained_tensor_outside_the_model_is_a_warning_unless_excluded(self):
+    def test_a_trained_tensor_outside_the_model_is_refused_unless_excluded(self):
         head = nn.Linear(3, 3)
         whole = nn.Sequential(self.model, head)
         self.optimizer = adam(whole)
-        self.warned(r"2 tensors that are not in the model.*\[3, 3\]", trained=whole)
+        self.refused(r"2 tensors that are not in the model.*\[3, 3\]", trained=whole)
         self.accepted(trained=whole, exclude=head)
 
     def test_layers_that_are_added_or_replaced_in_the_block(self):
@@ -136,10 +135,13 @@ class Checks(unittest.TestCase):
                 self.setUp()
                 self.refused(words, rounds, between=change)
 
-    def test_a_frozen_layer_may_change_or_be_flagged_but_not_be_trained(self):
+    def test_a_frozen_layer_may_be_flagged_but_changes_only_if_excluded(self):
         self.model[0].register_parameter("teacher", nn.Parameter(torch.ones(3), False))
         teacher = self.model[0].teacher
-        self.warned("has changed 0.teacher", lambda _: teacher.mul_(0.9))
+        for resume in (True, False):
+            average = {"between": lambda _: teacher.mul_(0.9), "resume": resume}
+            self.refused("has changed 0.teacher.*exclude=", **average)
+            self.accepted(**average, exclude="0.teacher")
         self.accepted(lambda _: self.model.requires_grad_(True))
         teacher.requires_grad = False
         self.optimizer = torch.optim.SGD(self.model.parameters(), lr=0.1)

@@ -33,6 +33,7 @@ from two_layouts import (
     batches,
     job,
     loss_of,
+    may_end_early,
     new_run,
     options,
     plain_mlp,
@@ -79,7 +80,7 @@ def train(worker: diloco.Worker, engine: Any, site: int, steps: int) -> None:
 def zero(stage: int, halves: int = 1) -> Site:
     def main(site: int, joins: dict[str, Any], steps: int) -> None:
         engine = new_engine(stage, halves=halves)
-        with CASE.assertNoLogs("diloco", "WARNING"):
+        with CASE.assertNoLogs("diloco", "WARNING"), may_end_early():
             with diloco.deepspeed.Worker(engine, **joins) as worker:
                 worker.on_sync(lambda sync: sync.model(torch.arange(3)))
                 train(worker, engine, site, steps)
@@ -200,7 +201,10 @@ class DeepSpeed(unittest.TestCase):
     def test_checkpoints_are_loaded_before_the_block_and_not_inside(self) -> None:
         def main() -> None:
             engine = new_engine(2)
-            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+            with (
+                self.assertRaisesRegex(diloco.DilocoError, "ended before the run"),
+                diloco.deepspeed.Worker(engine, **options(run)) as worker,
+            ):
                 train(worker, engine, 0, 1)
                 engine.save_checkpoint(run.path("checkpoint"))
                 train(worker, engine, 0, 2 * INTERVAL - 1)
@@ -224,7 +228,7 @@ class DeepSpeed(unittest.TestCase):
             engine = new_engine(3)
             inner = engine.optimizer.optimizer
             inner.register_step_post_hook(count)
-            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+            with may_end_early(), diloco.deepspeed.Worker(engine, **options(run)) as worker:
                 train(worker, engine, 0, steps)
             return [group.get("step") for group in inner.param_groups]
 
@@ -311,7 +315,8 @@ class DeepSpeed(unittest.TestCase):
             model = AutoModelForCausalLM.from_pretrained(base)
             rows = [{"input_ids": ids, "labels": ids} for ids in torch.arange(128).view(-1, 4)]
             callbacks = [DilocoCallback(**options(run)), StopAt(last_step)]
-            Trainer(model, arguments, train_dataset=rows, callbacks=callbacks).train()
+            with may_end_early():
+                Trainer(model, arguments, train_dataset=rows, callbacks=callbacks).train()
             torch.save(model(probe).logits.detach(), run.path(f"logits-{dist.get_rank()}"))
 
         wanted, probe = None, torch.arange(8)[None]

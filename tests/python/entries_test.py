@@ -35,15 +35,21 @@ class Mixed(Net):
         self.calls = state["calls"]
 
 
+CHANGED = {"exclude": ["teacher", "head.bias"]}
+
+
 class Entries(unittest.TestCase):
     def test_each_is_listed_and_the_constants_are_checked_and_exported(self) -> None:
         model = Mixed()
         with Run(model) as run:
             model.table += 1
-            with self.assertLogs("diloco", "WARNING") as logs:
-                with run.worker(model, adam(model)) as worker:
-                    wanted = dict.fromkeys(model.state_dict(), "synchronised")
-            self.assertIn("the integers in table are not", str(logs.output))
+            with self.assertRaisesRegex(diloco.DilocoError, "the integers in table are not"):
+                start(run, 0, model)
+            start(run, 0, model, exclude="table")
+            model.table -= 1
+            with run.worker(model, adam(model)) as worker:
+                wanted = dict.fromkeys(model.state_dict(), "synchronised")
+            model.table += 1
             wanted |= dict.fromkeys(("teacher", "table", "head.bias"), "constant")
             wanted |= dict.fromkeys(("_extra_state", "blocks.2.num_batches_tracked"), "local")
             self.assertEqual(worker.entries, wanted)
@@ -54,13 +60,14 @@ class Entries(unittest.TestCase):
             assert_holds(model, {"table": Mixed().table, "teacher": Mixed().teacher})
             diloco.load_export(Net(norm=nn.BatchNorm1d), run.path("export"))
 
-    def test_a_constant_that_changes_is_named_and_survives_restarts(self) -> None:
+    def test_a_constant_may_change_only_if_excluded_and_then_survives_restarts(self) -> None:
         with Run(Mixed()) as run:
-            with self.assertLogs("diloco", "WARNING") as logs:
-                first = start(run, INTERVAL, Mixed(changes=True))[0]
-                start(run, INTERVAL, Mixed())
-                last = start(run, 1, Mixed())[0]
-            self.assertRegex(str(logs.output), "changed head.bias, .*changed teacher, ")
+            with self.assertRaisesRegex(diloco.DilocoError, "changed head.bias.*exclude="):
+                start(run, INTERVAL, Mixed(changes=True))
+            self.assertEqual(run.folded(), 0)
+            first = start(run, INTERVAL, Mixed(changes=True), **CHANGED)[0]
+            start(run, INTERVAL, Mixed(), **CHANGED)
+            last = start(run, 1, Mixed(), **CHANGED)[0]
             run.export()
             diloco.load_export(last, run.path("export"), frozen=True)
         assert_holds(last, {"teacher": first.teacher, "head.bias": first.head.bias})
@@ -78,15 +85,15 @@ class Entries(unittest.TestCase):
 
         with Run(first := make()) as run:
             first.register_forward_hook(change)
-            start(run, INTERVAL, first)
-            last = start(run, 0, make())[0]
+            start(run, INTERVAL, first, exclude=["table", "turn"])
+            last = start(run, 0, make(), exclude=["table", "turn"])[0]
         self.assertEqual(last.table.tolist(), first.table.tolist())
         self.assertEqual(last.turn.tolist(), first.turn.tolist())
 
     def test_load_export_keeps_what_a_start_after_the_run_has_restored(self) -> None:
         with Run(Mixed(), rounds=1) as run:
-            first = start(run, None, Mixed(changes=True))[0]
-            last = start(run, None, Mixed())[0]
+            first = start(run, None, Mixed(changes=True), **CHANGED)[0]
+            last = start(run, None, Mixed(), **CHANGED)[0]
             assert_holds(last, {"teacher": first.teacher})
             run.export()
             diloco.load_export(last, run.path("export"), frozen=True)
@@ -118,9 +125,12 @@ class Entries(unittest.TestCase):
             return optimizer
 
         def main() -> None:
-            first = start(run, INTERVAL, make(), changing)[0].head.bias.full_tensor()
+            with self.assertRaisesRegex(diloco.DilocoError, "changed head.bias"):
+                start(run, INTERVAL, make(), changing)
+            model = start(run, INTERVAL, make(), changing, exclude="head.bias")[0]
+            first = model.head.bias.full_tensor()
             self.assertFalse(first.equal(Net().head.bias))
-            assert_holds(start(run, 0, make())[0], {"head.bias": first})
+            assert_holds(start(run, 0, make(), exclude="head.bias")[0], {"head.bias": first})
 
         with Run(Net()) as run:
             job(run, 2, main)
@@ -146,10 +156,10 @@ class Entries(unittest.TestCase):
 
         with Run(Mixed()) as run:
             with mock.patch("diloco._model.extra_state._serialised", serialised):
-                start(run, 1, Mixed(changes=True))
+                start(run, 1, Mixed(changes=True), **CHANGED)
             with mock.patch("torch.serialization.default_restore_location") as move:
                 move.side_effect = lambda storage, _: storage
-                self.assertEqual(start(run, 0, Mixed())[0].calls, 1)
+                self.assertEqual(start(run, 0, Mixed(), **CHANGED)[0].calls, 1)
         self.assertIn("cuda", [call.args[1] for call in move.call_args_list])
 
     def test_load_export_keeps_the_scripts_frozen_weights(self) -> None:
@@ -161,17 +171,17 @@ class Entries(unittest.TestCase):
                 diloco.load_export(model, run.path("export"), frozen=True)
             assert_holds(model, {"teacher": Mixed().teacher})
             model.load_state_dict(own := {"teacher": torch.rand(5000)}, strict=False)
-            with self.assertLogs("diloco", "WARNING") as logs:
+            with self.assertRaisesRegex(diloco.DilocoError, "frozen teacher .*frozen=True"):
                 diloco.load_export(model, run.path("export"))
+            diloco.load_export(model, run.path("export"), frozen=False)
         assert_holds(model, own)
-        self.assertRegex(str(logs.output), "frozen teacher, .*frozen=True")
 
     def test_a_merge_after_the_loop_is_not_restored_but_the_loops_change_is(self) -> None:
         # The last step's sync comes after the merge. The sample misses element 1.
         for steps, merged in ((INTERVAL, slice(None)), (INTERVAL + 3, slice(1, 2))):
             with self.subTest(steps=steps), Run(model := Mixed()) as run:
                 with self.assertLogs("diloco", "WARNING") as logs:
-                    with run.worker(model, optimizer := adam(model)) as worker:
+                    with run.worker(model, optimizer := adam(model), exclude="head.bias") as worker:
                         for number, batch in enumerate(worker.batches(data(0)), 1):
                             step(model, optimizer, batch)
                             model.head.bias.data += number >= steps - 1
@@ -179,5 +189,5 @@ class Entries(unittest.TestCase):
                                 break
                         model.teacher.data[merged] += 1
                 wanted = {"teacher": Mixed().teacher, "head.bias": model.head.bias}
-                assert_holds(start(run, 0, Mixed())[0], wanted)
+                assert_holds(start(run, 0, Mixed(), exclude="head.bias")[0], wanted)
                 self.assertIn("the change to teacher showed only after", str(logs.output))

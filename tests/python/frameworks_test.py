@@ -15,7 +15,7 @@ import torch
 from accelerate import Accelerator, DataLoaderConfiguration
 from equivalence_test import EXACT, ROUNDS, reference
 from examples_test import short_run
-from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, step
+from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, diloco, step
 from torch.utils.data import DataLoader, DistributedSampler
 from two_layouts import job
 
@@ -40,7 +40,7 @@ class Module(lightning.LightningModule):
         return adam(self)
 
 
-def fit(run, module, loader, site=0, schedule=None, **settings):
+def fit(run, module, loader, site=0, schedule=None, is_short=False, **settings):
     name = f"site-{site}"
     callback = DilocoCallback(
         coordinator=run.address, name=name, scratch=run.path(name), schedule=schedule
@@ -51,7 +51,8 @@ def fit(run, module, loader, site=0, schedule=None, **settings):
         default_root_dir=run.dir,
         **{"max_epochs": -1, "barebones": True, **settings},
     )
-    with warnings.catch_warnings(action="ignore"):
+    ending = unittest.TestCase().assertRaisesRegex(diloco.DilocoError, "ended before the run")
+    with warnings.catch_warnings(action="ignore"), ending if is_short else contextlib.nullcontext():
         trainer.fit(module, loader)
     return trainer, callback.worker
 
@@ -90,9 +91,8 @@ class Lightning(unittest.TestCase):
         first, failing, last = Module(), Module(lambda _: 1 / 0), Module()
         stopped = Module(sigterm)
         with Run(Module(), rounds=4) as run:
-            with self.assertLogs("diloco", "WARNING") as logs:
+            with self.assertRaisesRegex(diloco.DilocoError, "ended before the run.*max_steps"):
                 fit(run, first, loader(), schedule={"decay": "linear"}, max_steps=2 * INTERVAL)
-            self.assertIn("ended before the run", logs.output[0])
             self.assertRaises(ZeroDivisionError, fit, run, failing, loader())
             self.assertRaises(SystemExit, fit, run, stopped, loader())
             trainer, worker = fit(run, last, loader())
@@ -111,6 +111,7 @@ class Lightning(unittest.TestCase):
                 self.log("val_loss", float(len(self.seen)))
 
         settings = {"accumulate_grad_batches": 2, "barebones": False, "logger": False}
+        settings |= {"is_short": True}
         settings |= {"enable_progress_bar": False, "enable_model_summary": False}
         with Run(Validated(), rounds=9) as run:
             fit(run, Validated(), DataLoader(ROWS, 2), max_steps=1, **settings)

@@ -497,9 +497,8 @@ class Notices(unittest.TestCase):
             with self.assertNoLogs("diloco", "WARNING"):
                 diloco.load_export(model, export)
             save_file({"0.weight": values, "1.weight": values + 1}, path)
-            with self.assertLogs("diloco", "WARNING") as logs:
+            with self.assertRaisesRegex(diloco.DilocoError, "ties 0.weight to 1.weight"):
                 diloco.load_export(model, export)
-        self.assertIn("ties 0.weight to 1.weight", logs.output[0])
 
     def test_a_long_sync_is_not_reported_as_connecting(self) -> None:
         model = Mlp()

@@ -201,7 +201,7 @@ class Models(unittest.TestCase):
             with self.assertRaisesRegex(diloco.DilocoError, "cache is sparse"):
                 diloco.save_initial(model, run.initial)
 
-    def test_trainer_submits_its_last_weights_and_not_its_best_checkpoint(self):
+    def test_trainer_submits_its_last_weights_and_may_not_load_its_best_checkpoint(self):
         class Regression(nn.Linear):
             def forward(self, labels):
                 return {"loss": super().forward(labels).mean()}
@@ -225,9 +225,15 @@ class Models(unittest.TestCase):
                 use_cpu=True,
             )
             callback = DilocoCallback(coordinator=run.address, name="a", scratch=run.path("a"))
-            run.fork(
-                lambda: Trainer(model, settings, None, rows, rows, callbacks=[callback]).train()
-            )
+
+            def train(words):
+                with self.assertRaisesRegex(diloco.DilocoError, words):
+                    Trainer(model, settings, None, rows, rows, callbacks=[callback]).train()
+
+            run.fork(train, "load_best_model_at_end")
+            run.join_forks()
+            settings.load_best_model_at_end = False
+            run.fork(train, "ended before the run")
             run.join_forks()
             run.wait_version(1)
             torch.testing.assert_close(run.export(), {name: t - 3 for name, t in start.items()})

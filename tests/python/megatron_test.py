@@ -25,6 +25,7 @@ from two_layouts import (
     assert_equal,
     batches,
     job,
+    may_end_early,
     new_run,
     options,
     plain_diloco,
@@ -173,7 +174,7 @@ def layout(is_distributed: bool, **shape: Any) -> Site:
         model, optimizer = wrapped(new_gpt(**shape), is_distributed)
         rates, decay = (0, ADAM["lr"], 0, 0, 2 * STEPS, "linear"), (0.01, 0.01, 1, "constant")
         scheduler = OptimizerParamScheduler(optimizer, *rates, *decay)
-        with CASE.assertNoLogs("diloco", "WARNING"):
+        with CASE.assertNoLogs("diloco", "WARNING"), may_end_early():
             with diloco.megatron.Worker(model, optimizer, scheduler=scheduler, **joins) as worker:
                 train(worker, model, optimizer, site, steps)
 

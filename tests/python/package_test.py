@@ -1,9 +1,10 @@
 """The package's version, its typed options and its reference page."""
 
+import sys
 import unittest
 
 import reference_page
-from support import diloco, harness
+from support import ROOT, diloco, harness
 
 from diloco.huggingface import DilocoCallback
 
@@ -20,6 +21,12 @@ class Package(unittest.TestCase):
     def test_a_callback_refuses_a_misspelt_option(self) -> None:
         with self.assertRaisesRegex(TypeError, "'cordinator'; use coordinator$"):
             DilocoCallback(cordinator="host:7600")
+
+    def test_a_command_without_pytorch_says_what_to_install(self) -> None:
+        command = [sys.executable, "-S", "-m", "diloco.train"]  # -S hides the installed packages.
+        done = harness.run(command, env={"PYTHONPATH": f"{ROOT}/worker/python"})
+        self.assertEqual(done.returncode, 1)
+        self.assertRegex(done.stderr, r"\Adiloco: this command needs PyTorch.*pip install.*\n\Z")
 
     def test_the_reference_page_is_current(self) -> None:
         advice = "run python3 tests/python/reference_page.py"

@@ -23,6 +23,7 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, get_worker_info
 from torchdata.stateful_dataloader import StatefulDataLoader
+from two_layouts import may_end_early
 
 from diloco import huggingface
 from diloco.lightning import DilocoCallback
@@ -162,7 +163,8 @@ def start(run, setup, name):
         warnings.simplefilter("ignore")
         model = Model(setup)
         joins = {"coordinator": run.address, "name": name, "scratch": run.path(name)}
-        LOOPS[setup.loop](run, model, setup, rank, joins)
+        with may_end_early():
+            LOOPS[setup.loop](run, model, setup, rank, joins)
         state = {
             name: {
                 key: value.full_tensor() if hasattr(value, "full_tensor") else value
@@ -172,7 +174,6 @@ def start(run, setup, name):
         }
         seen = [None] * setup.ranks
         dist.all_gather_object(seen, model.seen)
-        said = [text for text in said if "ended before the run" not in text]
         if rank == 0:
             steps = [sum(batches, []) for batches in zip(*seen, strict=True)]
             torch.save((steps, state, said), run.path(f"result-{number}"))

@@ -64,7 +64,7 @@ def read(loader, steps, place=None, rank=0, ranks=1):
         reader.note_step()
     with tempfile.TemporaryDirectory() as directory:
         marks = Marks(Path(directory), rank, ranks)
-        torch.save(marks.contents(reader.place()), marks.path(1))
+        torch.save(marks.contents(reader.place(), "", 0), marks.path(1))
         return samples, marks.newest(1)[2], outcome
 
 

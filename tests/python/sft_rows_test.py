@@ -35,7 +35,7 @@ class Rows(Case):
     def prepared(self, flags: str, plan: Any = None) -> Any:
         """Returns the trainer of a site that is about to join."""
         with (
-            mock.patch("diloco.sft.plan._fetch_plan", return_value=plan or {"format": 2}),
+            mock.patch("diloco.sft.plan._fetch_plan", return_value=plan or {"format": 3}),
             mock.patch("diloco.huggingface.train") as train,
             mock.patch.object(sft, "save_model"),
         ):
@@ -52,7 +52,6 @@ class Rows(Case):
             "open.txt": BOOK.rstrip().encode(),
             "mac.TXT": BOOK.replace("\n", "\r").encode(),
             "book[1].md": (BOOK + "\n\n").encode(),
-            "unmarked.txt": BOOK.encode("utf-16-le"),
             "book.txt.gz": gzip.compress(windows.encode("utf-16-le")),
             **{f"{e}.txt": windows.encode(e) for e in ("utf-8", "utf-16-be", "utf-32-le")},
         }
@@ -88,19 +87,96 @@ class Rows(Case):
             self.assertEqual(self.texts(rows), [f"one\ntwo\n\x03{text}\x03"])
 
     def test_tables_may_have_a_byte_order_mark(self) -> None:
-        tables = {"csv": "text\r\none\r\ntwo", "jsonl": '{"text": "one"}\r\n{"text": "two"}'}
+        tables = {"CSV": "text\r\none\r\ntwo", "jsonl": '{"text": "one"}\r\n{"text": "two"}'}
         for suffix, encoding in ((s, e) for s in tables for e in ("utf-8-sig", "utf-16")):
             Path(name := f"{encoding}.{suffix}").write_text(tables[suffix], encoding)
             with self.subTest(name):
                 rows = self.prepared(f"--dataset_name {name}").train_dataset
                 self.assertEqual(self.texts(rows), ["one\x03", "two\x03"])
 
-    def test_an_unusable_text_is_refused(self) -> None:
-        for contents, words in (("caf\xe9".encode("cp1252"), "save it as UTF-8"), (b"\n", "empty")):
-            Path("book.txt").write_bytes(contents)
-            with contextlib.redirect_stderr(io.StringIO()) as said:
-                self.assertEqual(sft.main(f"{self.flags} --dataset_name book.txt".split()), 1)
-            self.assertIn(words, said.getvalue())
+    def refusal(self, flags: str) -> str:
+        with contextlib.redirect_stderr(io.StringIO()) as said:
+            self.assertEqual(sft.main(f"{self.flags} {flags}".split()), 1)
+        return said.getvalue()
+
+    def test_an_empty_text_is_refused(self) -> None:
+        Path("book.txt").write_text("\n")
+        self.assertIn("empty", self.refusal("--dataset_name book.txt"))
+
+    def test_invalid_bytes_are_refused_until_they_are_explained_or_skipped(self) -> None:
+        def read(flags: str) -> list[str]:
+            with mock.patch.object(sft, "_trainer", side_effect=sft.DilocoError) as built:
+                self.refusal(flags)
+            return [row["text"].strip() for row in built.call_args.args[3]]
+
+        words = ["one", "caf\xe9"]
+        for name, text, place in (
+            ("a.txt", "one\ncaf\xe9\n", "line 2, character 4"),
+            ("a.csv", "text\r\none\r\ncaf\xe9\r\n", "line 3, character 4"),
+            ("a.jsonl", '{"text": "one"}\n{"text": "caf\xe9"}\n', "line 2, character 14"),
+            ("a.json", '[{"text": "one"},\n{"text": "caf\xe9"}]', "row 2"),
+        ):
+            Path(name).write_text(text, "cp1252", newline="")
+            kind = {"txt": "text", "csv": "csv"}.get(name[2:], "json")
+            Path("list.yaml").write_text(f"datasets: [{{path: {kind}, data_files: {name}}}]")
+            for flags in (f"--dataset_name {name}", "--config list.yaml"):
+                with self.subTest(flags, name=name):
+                    self.assertRegex(self.refusal(flags), f"{name}: {place}.*--encoding.*skip_bad")
+                    self.assertEqual("\n".join(read(f"{flags} --encoding cp1252")).split(), words)
+                    self.assertEqual(read(f"{flags} --skip_bad"), words[:1])
+        Path("unmarked.txt").write_text("one", "utf-16-le")
+        self.assertIn("--encoding", self.refusal("--dataset_name unmarked.txt"))
+        self.assertEqual(read("--dataset_name unmarked.txt --encoding utf-16-le"), ["one"])
+
+    def test_every_file_of_a_directory_or_pattern_needs_a_clear_split(self) -> None:
+        for number, (names, outcome) in enumerate(
+            (
+                ("a.jsonl b.jsonl README.md", 2),
+                ("train.jsonl test.jsonl validation-00000-of-00001.jsonl", 1),
+                ("train/a.jsonl train/dev-notes.jsonl test/a.jsonl", 2),
+                ("chats_train.jsonl chats_val.jsonl", 1),
+                ("staff-training.jsonl c.jsonl", "not be read: .*c.jsonl"),
+                ("a.jsonl b.jsonl c.csv", "not be read: .*c.csv"),
+                ("train.jsonl test_reports.jsonl", "may mix.*test_reports.jsonl"),
+                ("Train.jsonl Test.jsonl", "may mix.*Test.jsonl"),
+            )
+        ):
+            for name in names.split():
+                Path(f"d{number}", name).parent.mkdir(parents=True, exist_ok=True)
+                write_rows(f"d{number}/{name}", [chat("q", name)])
+            with self.subTest(names):
+                flags = f"--dataset_name d{number}"
+                if isinstance(outcome, str):
+                    self.assertRegex(self.refusal(flags), outcome)
+                else:
+                    self.assertEqual(len(self.prepared(flags).train_dataset), outcome)
+        Path("list.yaml").write_text("datasets: [{path: json, data_files: d1/*.jsonl}]")
+        self.assertRegex(self.refusal("--config list.yaml"), "may mix.*test.jsonl")
+        files = "[d6/train.jsonl, d6/test_reports.jsonl]"
+        Path("list.yaml").write_text(f"datasets: [{{path: json, data_files: {files}}}]")
+        self.assertEqual(len(self.prepared("--config list.yaml").train_dataset), 2)
+
+    def test_copies_of_validation_rows_are_not_trained_in_a_new_run(self) -> None:
+        os.mkdir("data")
+        write_rows("data/train.jsonl", [chat("q", "a"), chat("q", "b")])
+        write_rows("data/test.jsonl", [chat("q", "b")])
+        flags = "--dataset_name data --eval_strategy steps"
+        for more in ("", "--dataset_streaming"):
+            rows = self.prepared(f"{flags} {more}").train_dataset
+            self.assertEqual(self.texts(rows), ["q>a\x04"])
+        self.assertEqual(len(self.prepared(flags, {"format": 2}).train_dataset), 2)
+
+    def test_the_parts_of_a_dataset_have_every_row_once(self) -> None:
+        write_rows("rows.jsonl", [chat("q", f"{n:02}") for n in range(30)])
+        for flags in ("", "--dataset_streaming"):
+            flags += " --dataset_name rows.jsonl --dataset_part"
+            parts = [self.texts(self.prepared(f"{flags} {n}/2").train_dataset) for n in (1, 2)]
+            self.assertCountEqual(parts[0] + parts[1], [f"q>{n:02}\x04" for n in range(30)])
+
+    def test_a_cut_answer_late_in_a_stream_is_an_error(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a")] * 150 + [chat("q", "a long answer")])
+        rows = self.prepared("--dataset_name rows.jsonl --dataset_streaming --max_length 8")
+        self.assertRaisesRegex(sft.DilocoError, "--accept_rows cut", list, rows.train_dataset)
 
     def test_validation_rows_stay_when_rows_are_added(self) -> None:
         rows = [chat("q", f"{n:03}") for n in range(200)]
@@ -136,12 +212,12 @@ class Rows(Case):
         flags = "--dataset_name rows.jsonl --packing --packing_strategy wrapped --max_length 16"
         for count, legacy_steps in ((2, 40), (160, 3)):
             write_rows("rows.jsonl", [{"text": "x" * (640 // count - 1)}] * count)
-            for plan, steps in (({"format": 2}, 10), ({}, legacy_steps)):
+            for plan, steps in (({"format": 3}, 10), ({}, legacy_steps)):
                 trainer = self.prepared(flags, {"epoch_steps": 10, **plan})
                 batches = len(trainer.get_train_dataloader())
                 self.assertEqual(batches / trainer.args.gradient_accumulation_steps, steps)
         with self.assertLogs("diloco", "WARNING") as logs:
-            self.prepared(flags, {"format": 2, "epoch_steps": 50, "examples": 800})
+            self.prepared(flags, {"format": 3, "epoch_steps": 50, "examples": 800})
         self.assertIn("has 40 sequences, and init was given --examples 800", logs.output[0])
 
     def test_a_run_of_an_earlier_release_keeps_its_rows(self) -> None:
@@ -183,7 +259,11 @@ class Coverage(Case):
         def site() -> None:
             logging.getLogger("diloco").addHandler(logging.FileHandler(f"{name}/log", "w"))
             logging.getLogger("diloco").setLevel(logging.INFO)
-            with mock.patch.object(sft.trl.SFTTrainer, "training_step", noted):
+            with (
+                mock.patch.object(sft.trl.SFTTrainer, "training_step", noted),
+                open(f"{name}/errors", "w", buffering=1) as errors,
+                contextlib.redirect_stderr(errors),
+            ):
                 sft_support.command(self.home, name, self.flags, token)
 
         step = sft.trl.SFTTrainer.training_step
@@ -193,8 +273,10 @@ class Coverage(Case):
     def end(self, site: Any, code: int = 0, name: str = "a") -> tuple[list[str], str]:
         """Returns the rows that the site has ever read, and the log of its last start."""
         self.home.wait(lambda: site.exitcode is not None, "the site ends")
-        self.assertEqual(site.exitcode, code)
-        return Path(name, "seen").read_text().splitlines(), Path(name, "log").read_text()
+        log = Path(name, "log").read_text() + Path(name, "errors").read_text()
+        self.assertEqual(site.exitcode, code, log)
+        seen = Path(name, "seen")
+        return seen.read_text().splitlines() if seen.exists() else [], log
 
     def hold(self, name: str) -> Callable[[], None]:
         def wait() -> None:
@@ -210,11 +292,11 @@ class Coverage(Case):
         for _ in range(2):
             self.assertIn("all 40 rows of this site are in", self.end(self.start(token))[1])
 
-    def test_rows_that_a_change_leaves_out_are_counted(self) -> None:
+    def test_planned_rows_that_a_change_leaves_out_are_an_error(self) -> None:
         token = start_run(self.home, f"{self.flags} --sites 1 --examples 40")
         self.end(self.start(token, at_5=lambda: signal.raise_signal(signal.SIGTERM)), 75)
         self.write(43)
-        seen, log = self.end(self.start(token))
+        seen, log = self.end(self.start(token), 1)
         self.assertIn(f"{43 - len(set(seen))} of this site's 43 rows are not in the model", log)
 
     def test_rows_that_a_short_run_leaves_out_are_counted_through_packing(self) -> None:
@@ -222,9 +304,9 @@ class Coverage(Case):
         _, log = self.end(self.start(start_run(self.home, f"{self.flags} --sites 1")))
         self.assertIn("24 of this site's 40 rows are not in the model", log)
 
-    def test_the_rows_of_undone_steps_are_not_in_the_model(self) -> None:
+    def test_the_rows_of_undone_steps_are_trained_again(self) -> None:
         self.enterContext(mock.patch.object(sft, "run_file_text", without_overlap))
-        for how in ("restore", "rollback"):
+        for how, steps in (("restore", 2), ("round:0", 0), ("round:1", 2)):
             run = self.home = self.enterContext(Run())
             with self.subTest(how), contextlib.chdir(run.dir):
                 token = start_run(run, f"{self.flags} --sites 1 --examples 40")
@@ -239,25 +321,31 @@ class Coverage(Case):
                     restore = ["restore", "backup", "--out", "state", "--access-from", "old"]
                     done = harness.run([harness.CTL, *restore])
                 else:
-                    done = harness.run([harness.CTL, "rollback", "state", "--to", "round:0"])
+                    done = harness.run([harness.CTL, "rollback", "state", "--to", how])
                 self.assertEqual(done.returncode, 0, done.stderr)
                 serve(run)
                 os.remove("late")
-                seen, log = self.end(site)
-                kept = seen[:8] + seen[-32:] if how == "restore" else seen[-40:]
-                self.assertIn(f"{40 - len(set(kept))} of this site's 40 rows are not in", log)
+                self.assertIn("start this site again", self.end(site, 75)[1])
+                seen, log = self.end(self.start(token))
+                kept = seen[: 4 * steps] + seen[4 * steps - 40 :]
+                self.assertEqual(len(set(kept)), 40)
+                self.assertIn("all 40 rows of this site are in", log)
 
-    def test_sites_shuffle_a_stream_apart_and_warn_and_resume_it(self) -> None:
+    def test_sites_must_divide_a_stream_and_resume_their_parts(self) -> None:
         self.write(2000)
-        self.flags += " --dataset_streaming --max_steps 4"
+        flags = self.flags = f"{self.flags} --dataset_streaming --max_steps 4"
         self.enterContext(mock.patch.object(sft, "run_file_text", without_overlap))
         token = start_run(self.home, f"{self.flags} --sites 2", 2)
+        self.flags = f"{flags} --dataset_part 1/2"
         other = self.start(token, "b")
+        self.home.wait(lambda: self.home.status().get("workers"), "the first site joins")
+        self.assertRegex(self.end(self.start(token), 1)[1], "the same rows.*--dataset_part")
+        self.flags = f"{flags} --dataset_part 2/2"
         self.end(self.start(token, at_1=lambda: signal.raise_signal(signal.SIGTERM)), 75)
         own, log = self.end(self.start(token))
         self.assertEqual(len(set(own)), len(own))
-        self.assertLess(len({*own} & {*self.end(other, name="b")[0]}), 4)
-        self.assertRegex(log, "same stream.*config init(.|\n)*rows of this site are in the model")
+        self.assertFalse({*own} & {*self.end(other, name="b")[0]})
+        self.assertIn("rows of this site are in the model", log)
 
 
 class Examples(Case):

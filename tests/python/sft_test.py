@@ -211,11 +211,20 @@ class Sft(Case):
         code, output, _ = self.without_a_run([chat("q", "a") | {"prompt": "q"}], *flags)
         self.assertEqual(code, 0, output)
 
-    def test_dropped_rows_are_counted(self) -> None:
+    def test_dropped_rows_are_refused_until_the_user_accepts_them(self) -> None:
         rows = [chat("q", "a"), chat("a long question", "a"), chat("r", "b")]
         for flags in ("", "--packing", "--dataset_streaming --max_steps 1"):
-            said = self.report(rows, f"--max_length 8 {flags}")
-            self.assertRegex(said, r"WARNING:diloco:dropped 1 of 3 rows.*\(rows 2\)")
+            said = self.refusal(rows, f"--max_length 8 {flags}")
+            self.assertRegex(said, r"1 of 3 rows have no answer.*\(rows 2\)\n.*--accept_rows cut")
+            said = self.report(rows, f"--max_length 8 {flags} --accept_rows cut")
+            self.assertIn("3 training rows, and dropped 1", said)
+
+    def refusal(self, rows: list[Any], flags: str) -> str:
+        """Returns the message of a site that ends before joining."""
+        given = f"--model_name_or_path {tiny('base')} {flags}"
+        code, output, train = self.without_a_run(rows, *given.split())
+        self.assertEqual((code, train.called), (1, False))
+        return output
 
     def report(self, rows: list[Any], flags: str = "", template: str = TEMPLATE) -> str:
         """Returns the log of a site that gets as far as joining."""
@@ -231,7 +240,7 @@ class Sft(Case):
         self.assertRegex(said.replace(" ", ""), r"q\\x1b>\[\[one\\n\\x04\]\]r>\[\[two")
         self.assertNotIn("WARNING", said)
 
-    def test_text_that_is_left_out_is_named(self) -> None:
+    def test_text_that_is_left_out_is_refused(self) -> None:
         good, thought = chat("q", "a"), chat("q", "a")
         thought["messages"][1]["reasoning_content"] = "because"
         for row, flags, words in (
@@ -241,7 +250,9 @@ class Sft(Case):
             ({"messages": [*good["messages"], {"role": "bot", "content": "b"}]}, "", "role"),
             (thought, "", "the chat template leaves out"),
         ):
-            self.assertRegex(self.report([good] * 5 + [row], flags), rf"{words}.*\(rows 6\)")
+            said = self.refusal([good] * 5 + [row], flags)
+            self.assertRegex(said, rf"{words}.*\(rows 6\)")
+            self.report([good] * 5 + [row], f"{flags} {said[said.rindex('--accept_rows') :]}")
 
     def test_a_tool_call_needs_a_template_that_prints_it(self) -> None:
         row = chat("The forecast?", "", "sunny", "The forecast is good.")
@@ -277,14 +288,6 @@ class Sft(Case):
         ):
             self.assertEqual(sft.main([*flags.split(), "--dataset_streaming"]), 1)
         self.assertIn("a stream of over 2 rows", said.getvalue())
-
-    def test_the_unread_files_of_a_directory_are_named(self) -> None:
-        for names in (["staff-training.jsonl", "c.jsonl"], ["a.jsonl", "b.jsonl", "c.csv"]):
-            os.mkdir(directory := f"chats{len(names)}")
-            for name in names:
-                write_rows(f"{directory}/{name}", [chat("q", "a")])
-            said = self.report([], f"--dataset_name {directory}")
-            self.assertIn(f"not read: '{Path(directory, names[-1]).absolute()}'.", said)
 
     def test_the_cells_of_a_csv_file_stay_text(self) -> None:
         for answer in ("None", "007"):
@@ -354,7 +357,7 @@ class Sft(Case):
             "model": {"from": "initial.safetensors"},
             "run": {"name": "sft"},
             "train": {"tokens": "60 steps", "batch_tokens": 8},
-            "join": {"wait_for": 3},
+            "join": {"wait_for": 3, "max_workers": 3},
             "export": {"every": "10 rounds"},
         }
         for more, own in (
@@ -437,7 +440,7 @@ class Sft(Case):
         Path("mixture.yaml").write_text("datasets: [{path: json, data_files: rows.jsonl}]")
         for rows, flags, words in (
             ([good], "m --config mixture.yaml", "would replace --dataset_name"),
-            ([good], "m --max_length 3 --packing", "no row has an answer"),
+            ([good], "m --max_length 3 --packing --accept_rows cut", "no row has an answer"),
             ([good], "m --dataset_streaming --test_split_size 0.5", "cannot split a stream"),
             ([good], "m --use_peft --output_dir m", "holds the adapter's base model"),
             ([{"prompt": "q", "completion": 1}], "m", "row 1 has a number"),
@@ -451,7 +454,9 @@ class Sft(Case):
             ([good], "none", "marks the assistant's turns"),
             ([good], "unused", "marks the assistant's turns"),
             ([good], "m --chat_template_path plain.jinja", "marks the assistant's turns"),
-            ([good], "m --max_length 3", "no row has an answer within --max_length 3"),
+            ([good], "m --max_length 3", "1 of 1 rows have no answer within --max_length"),
+            ([good], "m --encoding ansi", "--encoding ansi is unknown"),
+            ([good], "m --dataset_part 3/2", "expected a part such as 1/2"),
             ([good], "m --eval_strategy steps", "no test rows"),
         ):
             with self.subTest(flags, words=words):

@@ -26,6 +26,7 @@ from two_layouts import (
     assert_equal,
     batches,
     job,
+    may_end_early,
     new_run,
     options,
     plain_diloco,
@@ -199,10 +200,12 @@ def layout(**settings: Any) -> Site:
         config = recipe(site, **settings)
         config.dataloader.steps = steps
         trainer = config.build()
-        # The first start ends with its data, and warns of that.
-        with CASE.assertNoLogs("diloco", "WARNING" if steps == STEPS else "ERROR"):
-            worker = diloco.torchtitan.train(trainer, **joins)
-        CASE.assertEqual(worker.finished, steps == STEPS)
+        if steps == STEPS:
+            with CASE.assertNoLogs("diloco", "WARNING"):
+                CASE.assertTrue(diloco.torchtitan.train(trainer, **joins).finished)
+        else:  # The first start ends with its data.
+            with CASE.assertRaisesRegex(diloco.DilocoError, "ended before the run"):
+                diloco.torchtitan.train(trainer, **joins)
         trainer.close()
 
     return main
@@ -272,7 +275,9 @@ class Torchtitan(unittest.TestCase):
         def start(trains: bool) -> None:
             trainer, path = build(), run.path(f"place-{torch.distributed.get_rank()}")
             if trains:
-                diloco.torchtitan.train(trainer, **options(run), on_sync=lambda s: s.worker.stop())
+                with self.assertRaises(diloco.TemporaryDilocoError):
+                    stops = {"on_sync": lambda sync: sync.worker.stop()}
+                    diloco.torchtitan.train(trainer, **options(run), **stops)
             else:
                 trainer.engine.load_checkpoint()
             place = trainer.engine.num_completed_steps, trainer.dataloader.state_dict()
@@ -312,7 +317,7 @@ class Torchtitan(unittest.TestCase):
             with mock.patch.object(
                 engine, "forward_backward", wraps=engine.forward_backward
             ) as step:
-                with self.assertNoLogs("diloco", "WARNING"):
+                with self.assertNoLogs("diloco", "WARNING"), may_end_early():
                     diloco.torchtitan.train(trainer, **options(run), on_sync=stop)
             trainer.close()
             calls = [call.kwargs["microbatch_groups"] for call in step.call_args_list]

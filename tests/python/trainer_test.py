@@ -1,5 +1,6 @@
 """`train` and the callback for Hugging Face's Trainer."""
 
+import contextlib
 import pickle
 import signal
 import unittest
@@ -13,6 +14,7 @@ from transformers import PrinterCallback, Trainer, TrainerCallback, TrainingArgu
 from transformers.optimization import get_linear_schedule_with_warmup
 from two_layouts import options
 
+from diloco._data.fingerprint import dataset_digest
 from diloco._worker.session import Site
 from diloco.huggingface import DilocoCallback, train
 
@@ -37,7 +39,7 @@ class Watch(TrainerCallback):
         self.rates.append(optimizer.param_groups[0]["lr"])
 
 
-def trainer(run, site=0, interrupt_at=None, **changes):
+def trainer(run, site=0, interrupt_at=None, first_row=0, **changes):
     """Without a site, it is a plain Trainer."""
     settings = {"max_steps": 3 * INTERVAL, "learning_rate": 0.01, "warmup_steps": 2, **changes}
     arguments = TrainingArguments(
@@ -48,7 +50,7 @@ def trainer(run, site=0, interrupt_at=None, **changes):
         use_cpu=True,
         **settings,
     )
-    rows = [{"labels": torch.tensor([row, 1.0])} for row in range(5)]
+    rows = [{"labels": torch.tensor([row, 1.0])} for row in range(first_row, first_row + 5)]
     result = Trainer(Regression(), arguments, train_dataset=rows, eval_dataset=rows)
     result.remove_callback(PrinterCallback)
     result.watch = Watch(interrupt_at)
@@ -116,9 +118,8 @@ class Callback(unittest.TestCase):
     def test_sigterm_is_reported(self) -> None:
         joined = trainer(self.cluster)
         joined.model.register_forward_hook(lambda *_: signal.raise_signal(signal.SIGTERM))
-        with self.assertLogs("diloco", "WARNING") as logs:
+        with self.assertRaisesRegex(diloco.TemporaryDilocoError, "before the run.*start it again"):
             joined.train()
-        self.assertRegex("".join(logs.output), "ended before the run.*start it again")
 
     def test_the_decay_ends_with_the_run_and_the_warm_up_keeps_its_steps(self):
         endless = trainer(self.cluster, max_steps=1_000_000)
@@ -156,7 +157,7 @@ class Callback(unittest.TestCase):
 
     def test_a_second_epoch_is_reported(self) -> None:
         for site, (steps, reports) in enumerate(((5, 0), (7, 1))):
-            with self.assertLogs("diloco", "INFO") as logs:
+            with self.assertLogs("diloco", "INFO") as logs, contextlib.suppress(diloco.DilocoError):
                 trainer(self.cluster, site, max_steps=steps).train()
             self.assertEqual("".join(logs.output).count("a further pass"), reports)
 
@@ -164,18 +165,17 @@ class Callback(unittest.TestCase):
         first = trainer(
             self.cluster, eval_strategy="steps", eval_steps=INTERVAL, max_steps=INTERVAL
         )
-        first.train()
+        self.assertRaisesRegex(diloco.DilocoError, "before the run", first.train)
         (logs,) = (each for each in first.state.log_history if "eval_loss" in each)
         status = self.cluster.status()
         self.assertFalse(status.get("eval"))
         metrics = status["workers"][0]["progress"]["metrics"]
         self.assertEqual(metrics, [{"name": "eval_loss", "value": logs["eval_loss"]}])
 
-    def test_a_limit_that_ends_before_the_run_is_reported(self):
-        with self.assertLogs("diloco", "WARNING") as logs:
+    def test_a_limit_that_ends_before_the_run_is_an_error(self):
+        with self.assertRaisesRegex(diloco.DilocoError, "before the run.*max_steps") as error:
             trainer(self.cluster, max_steps=2).train()
-        self.assertEqual(len(logs.output), 1)
-        self.assertRegex(logs.output[0], "ended before the run.*local.*max_steps")
+        self.assertNotIsInstance(error.exception, diloco.TemporaryDilocoError)
 
 
 class Losses(unittest.TestCase):
@@ -208,11 +208,12 @@ class Train(unittest.TestCase):
         shape |= {"lr_scheduler_kwargs": {"num_decay_steps": 4}, "logging_steps": 0.5}
 
         def site(number: int) -> None:
-            train(joined := trainer(run, None, max_steps=1, **shape), **options(run, number))
+            joined = trainer(run, None, first_row=number, max_steps=1, **shape)
+            train(joined, **options(run, number))
             self.assertEqual(joined.watch.rates, plain.watch.rates)
             self.assertEqual({logs["step"] for logs in joined.state.log_history}, {6, 12})
             self.assertEqual((joined.state.max_steps, joined.args.max_steps), (12, 1))
-            torch.save(joined.model.rows, run.path(f"rows-{number}"))
+            torch.save([row - number for row in joined.model.rows], run.path(f"rows-{number}"))
 
         with Run(Regression(), workers=2, rounds=3) as run:
             (plain := trainer(run, None, **shape)).train()
@@ -279,27 +280,42 @@ class Train(unittest.TestCase):
             train(joined, **options(run))
         self.assertEqual(joined.model.rows, [step % 5 for step in range(3 * INTERVAL)])
 
-    def test_an_order_that_all_sites_may_share_is_reported(self) -> None:
+    def test_a_second_site_with_the_same_rows_is_refused(self) -> None:
         class Stream(torch.utils.data.IterableDataset):
             def __iter__(self) -> Any:
                 return iter([{"labels": torch.ones(2)}] * INTERVAL)
 
-        cases: list[tuple[int | None, dict[str, Any], str]] = [
-            (0, {}, "WARNING.*same stream.*config init --model"),
-            (None, {}, "WARNING.*same stream.*config init --model"),
-            (0, {}, "same batches; give each its own data_seed"),
-            (None, {"train_sampling_strategy": "sequential"}, "not shuffled"),
-            (0, {"data_seed": 1}, ""),
-            (None, {}, ""),
-        ]
-        for site, changes, words in cases:
-            with Run(Regression(), rounds=1) as run, self.assertLogs("diloco", "INFO") as logs:
-                joined = trainer(run, site, **changes)
-                if "stream" in words:
-                    joined.train_dataset = Stream()
-                train(joined, **options(run)) if site is None else joined.train()
-            said = [line for line in logs.output if "the same" in line]
-            self.assertRegex("".join(said), words or "^$")
+        def site(number: int) -> None:
+            joined = trainer(run, number if is_stream else None)
+            joined.train_dataset = Stream() if is_stream else joined.train_dataset
+            joined.train() if is_stream else train(joined, **options(run, number))
+
+        for is_stream in (False, True):
+            with self.subTest(is_stream=is_stream), Run(Regression(), workers=2) as run:
+                run.fork(site, 0)
+                run.wait(lambda: run.status().get("workers"), "the first site joins")
+                with self.assertRaisesRegex(diloco.DilocoError, "site-0 already trains on the"):
+                    site(1)
+
+    def test_the_digest_of_a_dataset_neither_moves_it_nor_mistakes_random_rows(self) -> None:
+        class Stream(torch.utils.data.IterableDataset):
+            def __init__(self, rows: Any) -> None:
+                self.rows = rows
+
+            def __iter__(self) -> Any:
+                return self.rows
+
+        class Noise(list[int]):
+            def __getitem__(self, _: Any) -> Any:
+                return torch.rand(2)
+
+        self.assertNotEqual(dataset_digest([1, 2]), dataset_digest([1, 3]))
+        for rows in (iter(range(3)), (row for row in range(3))):
+            dataset_digest(stream := Stream(rows))
+            self.assertEqual(list(stream), [0, 1, 2])
+        before = torch.get_rng_state()
+        self.assertEqual(dataset_digest(Noise([0])), "")
+        self.assertTrue(torch.get_rng_state().equal(before))
 
     def test_a_second_owner_and_a_best_checkpoint_are_refused(self) -> None:
         with Run() as run:

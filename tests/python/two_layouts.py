@@ -1,5 +1,6 @@
 """Runs two sites with different layouts, and compares the result with DiLoCo in plain PyTorch."""
 
+import contextlib
 import itertools
 import multiprocessing
 import os
@@ -11,7 +12,7 @@ from unittest import mock
 
 import torch
 import torch.distributed as dist
-from support import INTERVAL, ROOT, Run, data, harness
+from support import INTERVAL, ROOT, Run, data, diloco, harness
 from torch import nn
 
 from diloco._worker.session import Session
@@ -99,6 +100,16 @@ def plain_diloco(
 def new_run(**change: Any) -> Run:
     train = {"tokens": 2 * ROUNDS * INTERVAL * ROWS, "batch_tokens": ROWS}
     return Run(workers=2, **harness.merged({**SETTINGS, "train": train}, change))
+
+
+@contextlib.contextmanager
+def may_end_early() -> Iterator[None]:
+    """Lets a test end a trainer before the run, which its adapter reports as an error."""
+    try:
+        yield
+    except diloco.DilocoError as error:
+        if "training has ended before the run" not in str(error):
+            raise
 
 
 def train_with_restart(run: Run, *sites: tuple[int, Site]) -> Tensors:

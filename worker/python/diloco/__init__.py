@@ -1,5 +1,6 @@
 """Join a DiLoCo run from your own PyTorch training loop."""
 
+from ._base import requirements as _requirements  # noqa: F401
 from ._base.errors import DilocoError, TemporaryDilocoError
 from ._base.version import find_version
 from ._coordinator.coordinator import Coordinator

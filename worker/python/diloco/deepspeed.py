@@ -113,6 +113,7 @@ class Worker(FrameworkWorker):
 
     The run synchronises the fp32 master weights. A schedule with `total_num_steps` is stretched
     over the run. Load a checkpoint before the block. The other arguments are `diloco.Worker`'s.
+    Leaving the block before the run has finished submits the steps, and raises `DilocoError`.
     """
 
     def __init__(self, engine: Any, *arguments: Any, **options: Unpack[WorkerOptions]) -> None:

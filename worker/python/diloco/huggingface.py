@@ -14,15 +14,17 @@ import zlib
 from typing import Any, Unpack
 
 import torch
-from transformers import IntervalStrategy, Trainer, TrainerCallback, TrainingArguments, set_seed
+from transformers import IntervalStrategy, Trainer, TrainerCallback, set_seed
 
 from ._adapters.callback import enter, leave, leave_data_alone, log_metrics
 from ._adapters.frameworks import replaced
 from ._adapters.trainer_schedule import TrainerSchedule
 from ._base.errors import DilocoError, TemporaryDilocoError
 from ._base.log import logger
+from ._base.retry import request_retry
 from ._base.watchdog import notify
-from ._data.loader import Layout, Loader
+from ._data.fingerprint import dataset_digest
+from ._data.loader import Loader
 from ._data.reader import Reader
 from ._data.repeats import FURTHER_PASS
 from ._worker.options import WorkerOptions, check_options
@@ -32,10 +34,6 @@ from ._worker.worker import Sync, Worker
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
 _EPOCH_PARTS = ("get_batch_samples", "training_step", "_maybe_log_save_evaluate")
 _ENDLESS = 10**9  # The Trainer bounds its loops by max_steps before the worker can join.
-_SHARED_CORPUS = (
-    "Give each site its own files, or let the run deal out a shared corpus with "
-    "`dilococtl config init --model NAME --text ...`"
-)
 
 
 def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
@@ -45,7 +43,8 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
     evaluations measure the global model. `options` are the keyword arguments of `diloco.Worker`.
 
     Raises:
-        TemporaryDilocoError: Training has ended before the run, as after SIGTERM.
+        DilocoError: Training has ended before the run. After SIGTERM, a restore or a rollback, the
+            error is a `TemporaryDilocoError`, and a restart resumes at the right row.
     """
     args, callbacks = trainer.args, trainer.callback_handler.callbacks
     if any(isinstance(each, DilocoCallback) for each in callbacks):
@@ -58,8 +57,7 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
             trainer.train(resume_from_checkpoint=args.resume_from_checkpoint)
     finally:
         callbacks.remove(owner)
-    if not owner._worker.finished:
-        raise TemporaryDilocoError("the run has not finished; start this site again to resume")
+    owner._worker._require_finish("of the data or of a callback")
     return owner._worker
 
 
@@ -70,9 +68,7 @@ def _check_arguments(args: Any) -> None:
 
 
 class DilocoCallback(TrainerCallback):
-    """Takes Worker's keyword arguments. Training ends with the run or at the Trainer's limit."""
-
-    _limits = "max_steps or num_train_epochs"
+    """Takes Worker's keyword arguments. If training ends before the run, `train` raises."""
 
     def __init__(self, **options: Unpack[WorkerOptions]) -> None:
         check_options(options)
@@ -82,6 +78,10 @@ class DilocoCallback(TrainerCallback):
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         trainer = self._trainer = _trainer_of(state)
+        if args.load_best_model_at_end:
+            raise DilocoError(
+                "load_best_model_at_end would replace the run's model with a local one; remove it"
+            )
         if trainer.is_deepspeed_enabled:
             from .deepspeed import Worker as EngineWorker
 
@@ -91,6 +91,8 @@ class DilocoCallback(TrainerCallback):
         if isinstance(self, _Owner):  # A callback's script may have its own template at each site.
             tokenizer = trainer.processing_class
             worker._options = dataclasses.replace(worker._options, tokenizer=tokenizer)
+        if args.process_index == 0:  # The run refuses a second site with the same rows.
+            worker._options.settings["data_digest"] = dataset_digest(trainer.train_dataset)
         self.worker = self._worker = worker
         enter(worker)
         worker._reporter = self  # DeepSpeed steps before training_step returns the loss.
@@ -106,6 +108,7 @@ class DilocoCallback(TrainerCallback):
 
     def on_step_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         self._follow_run()
+        self._data.check_lineage()
         if not self._worker.running:
             control.should_training_stop = True
         elif not self._worker._reader and (state.epoch or 0) > 1:
@@ -113,26 +116,22 @@ class DilocoCallback(TrainerCallback):
 
     def on_log(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         logs = kwargs["logs"]
-        if "train_runtime" in logs:
-            # load_best_model_at_end follows this event, and its weights must not be submitted.
-            self.on_train_end(args, state, control)
-        elif self.worker:
+        if self.worker and "train_runtime" not in logs:
             log_metrics(self.worker, {key: logs[key] for key in logs if not _OWN_LOGS.search(key)})
 
     def on_train_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         if self.worker:
-            leave(self.worker, None, self._limits)
+            leave(self.worker, None)
+            self.worker._require_finish("max_steps, num_train_epochs or a callback's")
 
     def close(self) -> None:
         if self.worker:
-            leave(self.worker, DilocoError, self._limits)
+            leave(self.worker, DilocoError)
 
     def _prepare(self, loader: Any) -> None:
         trainer, session = self._trainer, self._worker._session
         self._schedule = TrainerSchedule(trainer, session)
         self._follow_run()
-        if session.running and session.ranks.leads:
-            self._report_order(Loader(loader, 1).layout)
         self._data = _Data(self._worker, loader, trainer.args, trainer.state)
         self._wrap(trainer, "training_step", self._training_step)
         calls = [(trainer, name) for name in (*_EPOCH_PARTS, "_run_epoch", "_evaluate")]
@@ -142,18 +141,6 @@ class DilocoCallback(TrainerCallback):
                 self._wrap(owner, name, self._guarded)
         if trainer.is_deepspeed_enabled:
             self._wrap(trainer.deepspeed, "step", lambda step: session.running and step())
-
-    def _report_order(self, layout: Layout) -> None:
-        """Says so if sites with the same data would train the same batches, which none can see."""
-        args = self._trainer.args
-        has_usual_seed = args.data_seed is None and args.seed == TrainingArguments.seed
-        if layout.is_stream:  # The warnings of a restart are about what it could not restore.
-            say = notify if self._worker._session.position else logger.warning
-            say(f"sites that read the same stream train on the same rows. {_SHARED_CORPUS}")
-        elif layout.sampler.startswith("Sequential"):
-            notify("the rows are not shuffled, so sites with the same data train the same batches")
-        elif has_usual_seed and not isinstance(self, _Owner):
-            notify("sites with the same data train the same batches; give each its own data_seed")
 
     def _follow_run(self) -> None:
         self._schedule.follow()
@@ -186,7 +173,6 @@ class DilocoCallback(TrainerCallback):
 class _Owner(DilocoCallback):
     """The callback of `train`, which also sets the length and the seed, and evaluates."""
 
-    _limits = "of the data or of a callback"
     on_optimizer_step = TrainerCallback.on_optimizer_step  # The sync waits for global_step.
 
     def on_log(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
@@ -194,6 +180,9 @@ class _Owner(DilocoCallback):
             if "train_samples_per_second" in logs:  # The Trainer derives it from both lengths.
                 logs["train_samples_per_second"] *= state.max_steps / _ENDLESS
         super().on_log(args, state, control, **kwargs)
+
+    def on_train_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        leave(self._worker, None)  # The other callbacks end before `train` raises.
 
     def _prepare(self, loader: Any) -> None:
         worker, args, site = self._worker, self._trainer.args, self._worker._session.site
@@ -271,11 +260,14 @@ class _Data:
 
     def __init__(self, worker: Worker, loader: Any, args: Any, state: Any) -> None:
         self._reader: Reader[Any] | None = None
+        self._session, self._lineage = worker._session, worker._session._lineage
         base = getattr(loader, "base_dataloader", None)
         # Rank 0 then reads one batch for each rank, and sends it there.
         is_dispatched = hasattr(loader, "split_batches")
         ranks = worker._session.ranks
         self._reads = ranks.size if is_dispatched and not loader.split_batches else 1
+        if worker._session.resume:
+            worker._session.resume.return_to_undone(self._lineage, worker.version)
         if state.global_step:
             leave_data_alone(worker, "the Trainer resumes from its own checkpoint")
         elif getattr(loader, "skip_batches", 0):
@@ -295,6 +287,16 @@ class _Data:
     def count_batch(self) -> None:
         if self._reader:
             self._reader.use(self._reads)
+
+    def check_lineage(self) -> None:
+        """Ends training once steps have been undone, since only a restart returns to their rows."""
+        session = self._session
+        if session.running and session._lineage != self._lineage:
+            request_retry()
+            raise TemporaryDilocoError(
+                "the run was restored, rolled back or forked, and has lost steps of this site; "
+                "start this site again, so that it returns to their rows"
+            )
 
     def _check_accumulation(self, reader: Reader[Any], loader: Any, steps: int) -> None:
         """The Trainer steps an incomplete accumulation only at the end of a whole epoch."""

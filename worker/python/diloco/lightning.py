@@ -29,7 +29,7 @@ _LIMITS = "max_steps or max_epochs"
 
 
 class DilocoCallback(Callback):
-    """Takes Worker's keyword arguments. Training ends with the run or at the Trainer's limit.
+    """Takes Worker's keyword arguments. If training ends before the run, `fit` raises.
 
     Args:
         schedule: Keyword arguments of `diloco.scheduler`, which then sets the learning rates.
@@ -104,6 +104,8 @@ class DilocoCallback(Callback):
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
         self._leave(None)
+        if self.worker:
+            self.worker._require_finish(_LIMITS)
 
     def on_exception(self, trainer: Any, module: Any, exception: BaseException) -> None:
         # Lightning raises this between two batches, so the steps are whole.
@@ -115,7 +117,7 @@ class DilocoCallback(Callback):
             self._data.remove()
         self._data = None
         if self.worker:
-            leave(self.worker, failure, _LIMITS)
+            leave(self.worker, failure)
 
 
 def _data_of(trainer: Any, worker: Worker) -> "_Data | None":

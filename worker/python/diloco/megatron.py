@@ -139,6 +139,7 @@ class Worker(FrameworkWorker):
     """A `diloco.Worker` whose inner step is a successful step of a Megatron optimiser.
 
     The run synchronises the fp32 master weights. Load a checkpoint before the block.
+    Leaving the block before the run has finished submits the steps, and raises `DilocoError`.
 
     Args:
         model: This rank's model chunks, as given to the optimiser.

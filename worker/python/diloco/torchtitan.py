@@ -18,11 +18,14 @@ _TESTED = ("0.5",)
 
 
 def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
-    """Runs `trainer.train()` until the run ends or the worker is stopped, and returns the worker.
+    """Runs `trainer.train()` and returns the worker once the model is the run's final one.
 
     The schedule of `training.steps` steps is stretched over the run. A checkpoint supplies the
     optimiser's state and the place in the data, but the weights are always the run's. A worker
     that stops early saves one. `options` are the keyword arguments of `diloco.Worker`.
+
+    Raises:
+        DilocoError: Training has ended before the run. After a stop, the error is temporary.
     """
     check_options(options)
     engine = inspected("torchtitan", torchtitan.__version__, _TESTED, lambda: trainer.engine)
@@ -55,6 +58,7 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
         # With last_step=True, torchtitan would save only the model.
         with replaced(engine.checkpointer, "interval", 1):
             engine.save_checkpoint()
+    worker._require_finish("of the data")
     return worker
 
 
@@ -67,6 +71,9 @@ class _Worker(FrameworkWorker):
         optimizers = self._engine.optim.optimizers
         super().__init__(self._engine.model_parts, optimizers, data_parallel=1, **options)
         self._step_method = trainer, "train_step"
+
+    def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
+        Worker.__exit__(self, failure)  # `train` saves a checkpoint before it raises.
 
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
         super()._observe_steps(cleanup)

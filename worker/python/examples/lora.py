@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import random
 from pathlib import Path
 
 import torch
@@ -15,7 +16,7 @@ from diloco.huggingface import train
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct")
-    parser.add_argument("--text", type=Path, default=__file__)
+    parser.add_argument("--text", type=Path, help="this site's own text")
     parser.add_argument("--out", default="adapter")
     parser.add_argument("--save-initial", metavar="FILE", help="write the run's model and exit")
     parser.add_argument("--coordinator", metavar="HOST:PORT")
@@ -30,8 +31,12 @@ def main() -> None:
         diloco.save_initial(model, args.save_initial)
         return
 
-    text = AutoTokenizer.from_pretrained(args.model)(args.text.read_text())["input_ids"]
-    rows = [{"input_ids": ids, "labels": ids} for ids in torch.tensor(text).unfold(0, 128, 128)]
+    text = (args.text or Path(__file__)).read_text()
+    tokens = torch.tensor(AutoTokenizer.from_pretrained(args.model)(text)["input_ids"])
+    sequences = list(tokens.unfold(0, 128, 128))
+    if not args.text:  # Sites must not have the same rows, so each draws its own from this file.
+        sequences = random.choices(list(tokens.unfold(0, 128, 1)), k=32)
+    rows = [{"input_ids": ids, "labels": ids} for ids in sequences]
     settings = TrainingArguments(
         args.out,
         per_device_train_batch_size=4,

@@ -11,7 +11,6 @@ from numbers import Real
 import torch
 
 from .._base.errors import DilocoError
-from .._base.log import logger
 from .._worker.worker import Worker
 
 # A framework may not tell its callbacks that training has raised. The cell that is then run
@@ -45,20 +44,8 @@ def leave_data_alone(worker: Worker, reason: str, is_fault: bool = False) -> Non
         worker._session.resume.leave_data_alone(reason, is_fault)
 
 
-def leave(worker: Worker, failure: type[BaseException] | None, limits: str) -> None:
-    """Leaves the run, and warns if training has ended before the run.
-
-    `limits` names the framework's settings that can end training early.
-    """
+def leave(worker: Worker, failure: type[BaseException] | None) -> None:
+    """Leaves the run. The callback then decides whether an unfinished run is an error."""
     for key in [key for key, entered in _entered.items() if entered is worker]:
         del _entered[key]
-    early = worker._cleanup is not None and failure is None
-    advice = f"raise the limit ({limits})" if worker._session.running else "start it again"
-    worker.__exit__(failure)
-    if early and not worker.finished:
-        logger.warning(
-            "training has ended before the run, which is at %.0f%%. The model is this worker's "
-            "local one: get the global model from dilococtl export, or %s",
-            100 * worker.progress,
-            advice,
-        )
+    Worker.__exit__(worker, failure)

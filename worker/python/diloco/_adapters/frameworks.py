@@ -70,6 +70,11 @@ class FrameworkWorker(Worker):
 
     _step_method: tuple[object, str]
 
+    def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
+        super().__exit__(failure)
+        if failure is None:
+            self._require_finish("of the loop or of its data")
+
     def _set_rates(self) -> None:
         """Moves the framework's schedule to the run's progress, just before a step."""
         raise NotImplementedError

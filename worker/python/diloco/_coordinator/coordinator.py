@@ -223,17 +223,24 @@ class Coordinator:
         chosen = [] if version is None else ["--version", str(version)]
         dilococtl("export", "--config", self._run_file, "--out", out, *chosen)
 
-    def load(self, model: torch.nn.Module, version: int | str | None = None) -> None:
+    def load(
+        self,
+        model: torch.nn.Module,
+        version: int | str | None = None,
+        *,
+        frozen: bool | None = None,
+    ) -> None:
         """Copies a global model into `model`. Also works after the block.
 
         Args:
             version: As for `export`. A run that has diverged gives no model without it.
+            frozen: As for `load_export`.
         """
         self._require_state()
         # The system's temporary directory is often too small for a model.
         with tempfile.TemporaryDirectory(prefix="load-", dir=self.directory) as temporary:
             self.export(Path(temporary, "model"), version)
-            load_export(model, Path(temporary, "model"))
+            load_export(model, Path(temporary, "model"), frozen=frozen)
 
     def ctl(self, *arguments: str) -> str:
         """Runs a dilococtl command against this coordinator, and returns its output."""

@@ -1,18 +1,43 @@
-"""Digests by which a restarted worker recognises a batch.
+"""Digests by which a restarted worker recognises a batch, and a run recognises a dataset.
 
 `Reader` takes them of each epoch's first batch, and `seek` compares them after a restart.
 """
 
+import copy
 import dataclasses
 import hashlib
+import itertools
 from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 import numpy as np
 import torch
 
 from .._model.tensors import local_part
+from .random import random_state, set_random_state
 
 _MOST_ELEMENTS = 4096  # A digest covers at most so many elements of each tensor.
+_SAMPLED_ROWS = 64
+
+
+def dataset_digest(dataset: Any) -> str:
+    """Covers the length and a sample of the rows. It is empty if two readings would differ."""
+    generators = random_state()
+    try:
+        first, second = (batch_digest(_some_rows(dataset)) for _ in range(2))
+    except Exception:  # A dataset need not be copyable, nor have whole numbers as its keys.
+        return ""
+    finally:
+        set_random_state(generators)
+    return first if first == second else ""
+
+
+def _some_rows(dataset: Any) -> list[Any]:
+    if isinstance(dataset, torch.utils.data.IterableDataset):
+        # Reading may move a stream, so this reads a copy.
+        return list(itertools.islice(copy.deepcopy(dataset), _SAMPLED_ROWS))
+    length = len(dataset)
+    return [length, *(dataset[row] for row in range(0, length, 1 + length // _SAMPLED_ROWS))]
 
 
 def batch_digest(batch: object) -> str:
@@ -33,8 +58,8 @@ def digest(batch: object, encode: Callable[[torch.Tensor], bytes]) -> str:
 
 
 def _bits(values: torch.Tensor) -> bytes:
-    copy = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
-    return copy.view(torch.uint8).numpy().tobytes() if copy.numel() else b""
+    dense = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
+    return dense.view(torch.uint8).numpy().tobytes() if dense.numel() else b""
 
 
 def _parts(value: object) -> list[object] | None:

@@ -37,9 +37,27 @@ class Marks:
     def path(self, position: int) -> Path:
         return self._directory / f"data-{self._rank}-at-{position}.pt"
 
-    def contents(self, place: Place) -> dict[str, Any]:
+    def contents(self, place: Place, lineage: str, version: int) -> dict[str, Any]:
+        """The last steps before the place were made on that version of the global model."""
         parts = {key: vars(getattr(place, key)) for key in ("layout", "opening", "start")}
-        return {"format": FORMAT, "ranks": self._ranks, "place": {**vars(place), **parts}}
+        about = {"format": FORMAT, "ranks": self._ranks, "lineage": lineage, "version": version}
+        return about | {"place": {**vars(place), **parts}}
+
+    def drop_undone(self, run: str, lineage: str, version: int) -> int | None:
+        """Deletes the marks after steps that a rollback to `version` has undone.
+
+        The lineages of this run, unlike those of its forks, begin with `run`.
+        Returns the position of the newest remaining mark, or 0. It is None if none was deleted.
+        """
+        known, has_dropped = self._positions(), False
+        while known:
+            saved = load_saved(self.path(known[-1]))
+            before = saved.get("lineage", lineage)
+            if before == lineage or not before.startswith(run) or saved["version"] < version:
+                break
+            self.path(known.pop()).unlink()
+            has_dropped = True
+        return max(known, default=0) if has_dropped else None
 
     def prune(self, position: int) -> None:
         """Keeps the newest places up to `position`. Later ones are of steps that were lost."""

@@ -10,12 +10,13 @@ from pathlib import Path
 import torch
 from safetensors.torch import load_file, save
 
+from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.ranks import Ranks
 from .._model.boxes import Box
 from .._model.entries import has_changed
 from .._model.select import Selected
-from .._model.shards import overwrite
+from .._model.shards import Shard, overwrite
 from .._model.tensors import FLOATS, Names, has_integers, has_values, listed_names
 
 CONSTANTS_FILE = "constants.safetensors"
@@ -64,7 +65,7 @@ def _integers(selected: Selected, ranks: Ranks, with_counters: bool) -> dict[str
     return {name: found[name] for name in found.keys() - set().union(*ranks.collect(different))}
 
 
-def load_constants(names: Names, directory: Path, frozen: bool) -> None:
+def load_constants(names: Names, directory: Path, frozen: bool | None) -> None:
     """Sets the model's constants from an export, unless it trains them or has changed them.
 
     Floats need `frozen`, because weights that the script has loaded look like random ones.
@@ -72,7 +73,7 @@ def load_constants(names: Names, directory: Path, frozen: bool) -> None:
     if not (directory / CONSTANTS_FILE).exists():
         return
     saved = load_file(directory / CONSTANTS_FILE)
-    replaced, kept = {}, {}  # These serve as ordered sets of names.
+    different: list[tuple[Shard, torch.Tensor]] = []
     for slot in names.slots():
         if has_changed(slot) or slot.held.requires_grad:
             continue
@@ -83,21 +84,18 @@ def load_constants(names: Names, directory: Path, frozen: bool) -> None:
             if whole is None or whole.shape != tuple(shard.shape):
                 continue
             values = whole[shard.box.within(Box((0,) * whole.ndim, whole.shape))].to(shard.values)
-            if _agree(values, shard.values):
-                continue
-            if has_integers(slot.held):
-                overwrite(shard.values, values)
-                replaced[shard.name] = True
-            elif frozen:
-                overwrite(shard.values, values)
-            else:
-                kept[shard.name] = True
-    if kept:
-        logger.warning(
-            "the model keeps its own values in the frozen %s, but the run was trained with others; "
-            "to load those, pass frozen=True to load_export",
-            listed_names(list(kept)),
+            if not _agree(values, shard.values):
+                different.append((shard, values))
+    replaced = {shard.name: True for shard, _ in different if has_integers(shard.values)}
+    floats = {shard.name: True for shard, _ in different if shard.name not in replaced}
+    if floats and frozen is None:
+        raise DilocoError(
+            f"the model's frozen {listed_names(list(floats))} are not those that the run was "
+            "trained with; pass frozen=True to load those, or frozen=False to keep the model's own"
         )
+    for shard, values in different:
+        if frozen or shard.name in replaced:
+            overwrite(shard.values, values)
     if replaced:
         logger.warning(
             "load_export has given the constant %s the values that save_initial saw; if the model "

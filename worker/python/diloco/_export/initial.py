@@ -161,7 +161,7 @@ def load_export(
     directory: str | os.PathLike[str],
     *,
     shards: Shards | None = None,
-    frozen: bool = False,
+    frozen: bool | None = None,
 ) -> None:
     """Copies the tensors of an export into `model`, or raises before it has changed any.
 
@@ -169,8 +169,8 @@ def load_export(
     `shards`, every rank must call this.
 
     Args:
-        frozen: Also load the frozen weights in `constants.safetensors`. Otherwise the model keeps
-            its own, with a warning if they differ beyond rounding.
+        frozen: True also loads the frozen weights in `constants.safetensors`, and False keeps the
+            model's own. You must choose if they differ beyond rounding.
     """
     names = Names(as_module(model), declare=shards)
     slots = [slot for slot in names.slots() if slot.held.layout == torch.strided]
@@ -188,6 +188,8 @@ def load_export(
                 f"{directory} has {name} of shape {source.get_shape()}, but the model has no such "
                 "tensor; build the model as for training"
             )
+    _check_ties(parts, sources)
+    load_constants(names, Path(directory), frozen)
     loaded = {identity(slot.held) for slot, found in own if found}
     trainable = [s for s in slots if s.held.requires_grad and 0 not in names.whole_shape(s)]
     if missing := [slot for slot in trainable if identity(slot.held) not in loaded]:
@@ -203,26 +205,27 @@ def load_export(
             "forward pass reads it, as a flag or a zero point, set it yourself",
             listed(scalars),
         )
-    _load_parts(parts, sources)
-    load_constants(names, Path(directory), frozen)
+    for shard in parts:
+        if shard.name in sources and shard.values.numel():
+            overwrite(shard.values, _values_of(shard, sources))
 
 
-def _load_parts(parts: list[Shard], sources: dict[str, Any]) -> None:
-    first_names: dict[Hashable, str] = {}
+def _values_of(shard: Shard, sources: dict[str, Any]) -> Any:
+    whole = Box((0,) * len(shard.shape), tuple(shard.shape))
+    return sources[shard.name][shard.box.within(whole) or ...]
+
+
+def _check_ties(parts: list[Shard], sources: dict[str, Any]) -> None:
+    firsts: dict[Hashable, Shard] = {}
     for shard in parts:
         if shard.name not in sources or not shard.values.numel():
             continue
-        whole = Box((0,) * len(shard.shape), tuple(shard.shape))
-        values = sources[shard.name][shard.box.within(whole) or ...]
-        first = first_names.setdefault(identity(shard.values), shard.name)
-        if first != shard.name and not shard.values.equal(values.to(shard.values)):
-            logger.warning(
-                "the model ties %s to %s, but the export has different values for them, and the "
-                "model keeps only the latter's; load it into an untied model",
-                first,
-                shard.name,
+        first = firsts.setdefault(identity(shard.values), shard)
+        if first is not shard and not _values_of(first, sources).equal(_values_of(shard, sources)):
+            raise DilocoError(
+                f"the model ties {first.name} to {shard.name}, but the export has different values "
+                "for them; load it into an untied model"
             )
-        overwrite(shard.values, values)
 
 
 def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:

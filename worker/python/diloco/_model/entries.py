@@ -10,6 +10,7 @@ from typing import Literal
 import torch
 from torch import nn
 
+from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.ranks import Ranks
 from .extra_state import extra_state_owners
@@ -30,8 +31,8 @@ def has_changed(slot: Slot) -> bool:
 class Entries:
     """The treatment of each entry, which `Worker.entries` shows.
 
-    The session calls `check` at each sync, and `Resume` calls `note_step` after each step. Every
-    rank makes the same calls. A constant that changes on any rank becomes local.
+    The session calls `check` at each sync, and the worker calls `note_step` after each step. Every
+    rank makes the same calls. A constant that training changes on any rank is an error.
     """
 
     def __init__(self, selection: Selection, ranks: Ranks) -> None:
@@ -40,6 +41,7 @@ class Entries:
         self.unchanged: dict[str, _Watch] = {}  # These are neither trained nor synchronised.
         # The frozen weights that changed only after the last step, as by merging an adapter.
         self.late: set[str] = set()
+        self._changed_constants: set[str] = set()
         self._steps = 0
         synced = {identity(slot.held) for slot in selection.synced}
         for slot in selection.slots():
@@ -70,7 +72,22 @@ class Entries:
             watch.may_be_late = False
 
     def check(self, in_full: bool = False) -> bool:
-        """Makes the watched tensors that have changed local, and returns whether there were any."""
+        """Makes the watched tensors that have changed local, and returns whether there were any.
+
+        Raises:
+            DilocoError: A constant has changed, and a step has followed or made that change.
+        """
+        has_found = self._find_changes(in_full)
+        if trained := sorted(self._changed_constants - self.late):
+            raise DilocoError(
+                f"the loop has changed {listed_names(trained)}, which the run takes for constant, "
+                "so the sites would drift apart and exports would lack the change. To average such "
+                "a tensor, make it a float buffer before save_initial; to keep it at each site, "
+                "name it in exclude="
+            )
+        return has_found
+
+    def _find_changes(self, in_full: bool) -> bool:
         own = [name for name, watch in self.unchanged.items() if watch.differs(in_full)]
         if not (self._has_any and self._ranks.any(bool(own))):
             return False
@@ -83,18 +100,11 @@ class Entries:
             slot = self.unchanged.pop(name).slot
             _changed.setdefault(slot.owner, set()).add(slot.attribute)
             self.treatments[name] = "local"
-        constants = [name for name, treatment in found.items() if treatment == "constant"]
-        if constants and self._ranks.leads:
-            logger.warning(
-                "the loop has changed %s, which the run takes for constant. Each site now keeps "
-                "its own values, and exports lack the change. To average such a tensor, make it a "
-                "float buffer before save_initial; if it is meant to be local, name it in exclude=",
-                listed_names(constants),
-            )
+        self._changed_constants.update(name for name in found if found[name] == "constant")
         if late and self._steps and self._ranks.leads:
             logger.warning(
                 "the change to %s showed only after the last optimiser step, so a restart will not "
-                "restore it unless another step follows; name it in exclude= to have it saved",
+                "restore it; make it after the `with` block, or name the tensor in exclude=",
                 listed_names(sorted(late)),
             )
         return True

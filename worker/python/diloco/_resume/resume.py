@@ -8,6 +8,7 @@ that it has trained on. Everything else is saved here, in two kinds of file:
 """
 
 import contextlib
+import functools
 import os
 import shutil
 import time
@@ -75,7 +76,6 @@ class Resume:
         self.has_lost_place = False  # It is final after the first step.
         self._directory = directory
         self._ranks = ranks
-        self._entries = entries
         self._optimizers = optimizers
         # A tensor that has an infinity from the start is taken for a mask, and may keep it.
         self._masks = {id(each) for each in optimizers.tensors() if not is_finite(each)}
@@ -130,6 +130,19 @@ class Resume:
             self._left_out.append(f'{_DATA} (resume="state")')
         self._seeks = self._keeps_data and not finished
 
+    def return_to_undone(self, lineage: str, version: int) -> None:
+        """Makes `seek` go back to the steps that a rollback has undone, and the run passes over."""
+        if not (self._position and self._seeks):
+            return
+        position = None
+        with self._reported("read"):
+            position = self._marks.drop_undone(lineage[:RUN_DIGITS], lineage, version)
+        position = self._ranks.collect(position)[0]
+        if position is not None:
+            self._pending = None
+            self._find_place(position)
+            self._seeks = bool(position or version)  # Version 0 begins with the first row.
+
     def seek(self, reader: Reader[Any], framework: str = "") -> None:
         """Returns the reader to the saved place. `framework` describes its data for format 1.
 
@@ -161,8 +174,6 @@ class Resume:
             if self._outcome is None:
                 self.leave_data_alone("the loop does not use batches()", bool(self._pending))
             self.report()
-        if self._keeps_state:
-            self._entries.note_step()
         if reader and self._keeps_data:
             reader.note_step()
             self.reader = reader
@@ -193,11 +204,12 @@ class Resume:
         for difference in outcome.differences:
             self._warn(f"the data does not continue exactly: {difference}", on_every_rank=True)
 
-    def mark(self, position: int) -> None:
+    def mark(self, position: int, lineage: str, version: int) -> None:
         """Records the place in the data, since a restart may begin at any update or checkpoint."""
         place = self.reader.place() if self.reader else None
         if place:
-            self._write(self._marks.path(position), lambda: self._marks.contents(place))
+            contents = functools.partial(self._marks.contents, place, lineage, version)
+            self._write(self._marks.path(position), contents)
             with self._reported("write"):
                 self._marks.prune(position)
 

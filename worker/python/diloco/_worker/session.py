@@ -129,7 +129,7 @@ class Session:
                 self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
                 with ranks.activity.excused():
                     self.resume.restore(self.position, self._lineage, self.finished)
-                self.entries.check()  # A constant that has been restored is local.
+                self.entries.check()  # A tensor that has been restored must be saved again.
                 if self.finished:
                     self.resume.note_finish(self._lineage)
                     self.resume.report()
@@ -231,7 +231,7 @@ class Session:
         options = self._options
         self._selected = kind(options.model, options.exclude, options.shards, ranks)
         selection = self._selected.selection
-        self._membership = Membership(selection, options.optimizers, warns=ranks.leads)
+        self._membership = Membership(selection, options.optimizers, leads=ranks.leads)
         ranks.agree(self._membership.check)
         self._tokens = Tokens(options.data_parallel, selection, self._parameters, ranks)
         self._flattener = Flattener(self._selected, ranks, options.flatten, options.hidden)
@@ -277,13 +277,11 @@ class Session:
                     adds_end_tokens = True
                     model_settings.admit_added_end_tokens(configured)
                 elif different := refused_among(refusal, tables):
-                    tables = {}  # They may be counts from the site's own checkpoint.
-                    if ranks.leads:
-                        logger.warning(
-                            "the integers in %s are not those that save_initial saw, which exports "
-                            "have. Seed them if they are random, or name them in exclude=",
-                            listed_names(different),
-                        )
+                    raise DilocoError(
+                        f"the integers in {listed_names(different)} are not those that "
+                        "save_initial saw, which exports have. Seed them if they are random, or "
+                        "name them in exclude="
+                    ) from None
                 elif cause != Cause.OTHER_RUN:  # After OTHER_RUN, the bridge has a new scratch.
                     raise  # A rank may be gone, so the others must not meet again.
         if adds_end_tokens and ranks.leads:
@@ -526,7 +524,7 @@ class Session:
     def _mark(self, position: int, saves: bool) -> None:
         """Records the place in the data, and with `saves` the other state for a restart."""
         assert self.resume
-        self.resume.mark(position)
+        self.resume.mark(position, self._lineage, self.version)
         if saves:
             reshard(self._options.model)
             with self.ranks.activity.excused():

@@ -10,7 +10,6 @@ import torch
 from torch import nn
 
 from .._base.errors import DilocoError
-from .._base.log import logger
 from .._model.optimizers import Optimizers
 from .._model.samples import sample
 from .._model.tensors import Selection, Slot, has_values, identity, listed, local_part
@@ -19,17 +18,18 @@ from .._model.tensors import Selection, Slot, has_values, identity, listed, loca
 class Membership:
     """Compares the optimiser's tensors and the model's with the run's.
 
-    The session calls `check` when it joins and before each sync. That raises DilocoError for a
-    certain fault, and with `warns` it logs a doubtful case.
+    The session calls `check` on every rank when it joins and before each sync, and that raises
+    DilocoError for a fault.
     """
 
-    def __init__(self, selection: Selection, optimizers: Optimizers, warns: bool) -> None:
+    def __init__(self, selection: Selection, optimizers: Optimizers, leads: bool) -> None:
         self._selection = selection
         self._optimizers = optimizers
         self._parameters = [slot for slot in selection.synced if slot.kind != "buffer"]
         self._unsynced = {slot.name: sample(slot.held) for slot in selection.frozen}
-        self._warned = not warns
-        self._names = {slot.name for slot in selection.slots()} if warns else None
+        # With `shards=`, a later rank may step a partition that has only padding.
+        self._may_have_padding = selection.declare is not None and not leads
+        self._names = {slot.name for slot in selection.slots()}
 
     def check(self) -> None:
         slots = list(self._selection.slots())
@@ -55,14 +55,11 @@ class Membership:
             self._check_outside([each for each in outside if _memory(each) not in memory], stepped)
 
     def _check_new_buffers(self, slots: list[Slot]) -> None:
-        if self._names is None:
-            return
         if new := [s for s in slots if s.kind == "buffer" and s.name not in self._names]:
-            self._names.update(slot.name for slot in new)
-            logger.warning(
-                "the model has gained %s, which exports and restarts lack; give such a buffer its "
-                "shape before diloco.save_initial, or register it with persistent=False",
-                listed(new),
+            raise DilocoError(
+                f"the model has gained {listed(new)}, which exports and restarts would lack; give "
+                "such a buffer its shape before diloco.save_initial, or register it with "
+                "persistent=False"
             )
 
     def _check_unsynced(self, slots: list[Slot], stepped: dict[int, torch.Tensor]) -> None:
@@ -100,7 +97,6 @@ class Membership:
     def _check_outside(self, outside: list[torch.Tensor], stepped: dict[int, torch.Tensor]) -> None:
         """Judges the optimiser's tensors that the model does not have."""
         idle = [slot for slot in self._parameters if id(slot.held) not in stepped]
-        shapes = Counter(slot.held.shape for slot in idle)
         trainable = [tensor for tensor in outside if tensor.requires_grad]
         if trainable and _kinds(trainable) == _kinds([slot.held for slot in idle]):
             raise DilocoError(
@@ -108,16 +104,15 @@ class Membership:
                 "run would learn nothing there. Pass the model that the optimiser was made for, "
                 "and create the optimiser after replacing or sharding parameters"
             )
-        # Master weights are judged by what they do to a sync.
-        if trainable and not self._warned and Counter(each.shape for each in outside) != shapes:
-            self._warned = True
-            logger.warning(
-                "the optimiser trains %d tensors that are not in the model, the first of shape %s, "
-                "and the run does not synchronise them%s. Pass a module that holds everything, "
-                "such as nn.ModuleDict, or name them in exclude=",
-                len(trainable),
-                list(trainable[0].shape),
-                f"; it lacks the model's {listed(idle)}" if idle else "",
+        # Master weights, which may be flat, are judged by what they do to a sync.
+        are_masters = sum(each.numel() for each in outside) == sum(s.held.numel() for s in idle)
+        if trainable and not are_masters and not self._may_have_padding:
+            lacking = f"; it lacks the model's {listed(idle)}" if idle else ""
+            raise DilocoError(
+                f"the optimiser trains {len(trainable)} tensors that are not in the model, the "
+                f"first of shape {list(trainable[0].shape)}, and the run would not synchronise "
+                f"them{lacking}. Pass a module that holds everything, such as nn.ModuleDict, or "
+                "name them in exclude="
             )
 
 

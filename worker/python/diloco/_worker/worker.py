@@ -14,7 +14,7 @@ from typing import Any
 import torch
 
 from .._base.bridge import Message
-from .._base.errors import DilocoError
+from .._base.errors import DilocoError, TemporaryDilocoError
 from .._base.log import logger
 from .._base.ranks import world_size
 from .._base.signals import on_sigterm
@@ -177,6 +177,7 @@ class Worker:
         self._late_steps = 0
         self._position_was_read = False
         self._has_stepped = False
+        self._has_quit = False  # The loop has ended although the run wanted another step.
 
     @property
     def progress(self) -> float:
@@ -224,7 +225,7 @@ class Worker:
     def entries(self) -> dict[str, Treatment]:
         """Whether each entry of this rank's `state_dict()` is synchronised, constant or local.
 
-        It is empty until joining. A constant that the loop changes becomes local.
+        It is empty until joining. A constant that training changes is an error.
         """
         return dict(self._session.entries.treatments) if self._session.entries else {}
 
@@ -251,6 +252,7 @@ class Worker:
             # After an exception, the model may be in the middle of a step.
             if failure is None:
                 self._report_step()
+                self._has_quit = self._session.running
                 self._session.leave()
                 self._catch_up()
 
@@ -346,6 +348,18 @@ class Worker:
         """Drains the worker as SIGTERM does. Safe on any one rank, and in any thread."""
         self._session.stop()
 
+    def _require_finish(self, limits: str) -> None:
+        """Keeps a trainer's script from saving a local model. `limits` names what ends it early."""
+        if self.finished:
+            return
+        problem = (
+            f"training has ended before the run, which is at {self.progress:.0%} and has not "
+            "finished, so the model is only this worker's local one"
+        )
+        if self._has_quit and not self._session.stopping:
+            raise DilocoError(f"{problem}; raise the limit ({limits}), and start it again")
+        raise TemporaryDilocoError(f"{problem}; start it again to resume")
+
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
         """Hooks the optimiser's steps until `cleanup` closes."""
         optimizer = self._options.optimizers.last
@@ -405,6 +419,8 @@ class Worker:
             self._count_late_step()
         elif session.drift:
             session.drift.after_step()
+        if session.entries and session.running:
+            session.entries.note_step()
         if session.resume and session.running:
             session.resume.note_step(self._reader)
         if session.running:

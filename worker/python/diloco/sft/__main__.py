@@ -5,6 +5,8 @@ initial weights. Each site then runs the command without `init`, which trains on
 """
 
 import argparse
+import codecs
+import functools
 import importlib.util
 import json
 import math
@@ -35,9 +37,9 @@ try:
     from trl import chat_template_utils as templates
     from trl.scripts.sft import make_parser
 
-    from ..huggingface import _SHARED_CORPUS, _check_arguments
+    from ..huggingface import _check_arguments
     from .cache import use_private_cache
-    from .check import CheckedTrainer
+    from .check import FAULTS, CheckedTrainer
     from .output import prepare_output, save_model
     from .plan import PLAN_FILE, PLAN_FORMAT, Plan, train
     from .rows import load_splits
@@ -77,11 +79,13 @@ def main(arguments: list[str]) -> int:
     parser.description = __doc__
     parser.set_defaults(assistant_only_loss=None, save_strategy="no")
     _add_init_flags(parser)
+    _add_data_flags(parser)
     is_init = arguments[:1] == ["init"]
     flags = arguments[1:] + _ON_COORDINATOR.split() if is_init else arguments
     try:
         script, args, model, mixture, run = _parse(parser, flags)
         _check_arguments(args)
+        _check_data_flags(run)
         is_quantised = model.load_in_4bit or model.load_in_8bit
         if is_quantised and not importlib.util.find_spec("bitsandbytes"):
             raise DilocoError("QLoRA needs another package: pip install bitsandbytes")
@@ -90,10 +94,13 @@ def main(arguments: list[str]) -> int:
         if is_init:
             has_data = bool(mixture.datasets or script.dataset_name)
             _initialise(args, model, run, _site_command(arguments[1:], has_data))
-            if run.sites > 1 and has_data and (script.dataset_streaming or mixture.streaming):
-                print(f"Sites that name the same stream train on the same rows. {_SHARED_CORPUS}.")
+            if run.sites > 1 and has_data:
+                print(
+                    "Sites that share this data must divide it: give each a --dataset_part, from "
+                    f"1/{run.sites} to {run.sites}/{run.sites}."
+                )
         else:
-            _run_site(script, args, model, mixture)
+            _run_site(script, args, model, mixture, run)
     except (DilocoError, ValueError, OSError, yaml.YAMLError) as error:
         print(f"diloco.sft: {error}", file=sys.stderr)
         return os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
@@ -131,6 +138,29 @@ def _add_init_flags(parser: argparse.ArgumentParser) -> None:
     add("--examples", type=int, help="the rows of all sites, after any packing, to weigh each")
     add("--equal_sites", action="store_true", help="give all sites the same batch and weight")
     add("--host", help="the name or address by which the sites reach this machine")
+
+
+def _add_data_flags(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("a site's data").add_argument
+    add("--encoding", default="utf-8", help="of local files without a byte order mark, as cp1252")
+    add("--skip_bad", "--skip-bad", action="store_true", help="skip records with invalid bytes")
+    add("--dataset_part", "--dataset-part", metavar="I/N", help="train on one of N parts")
+    faults = sorted({*FAULTS.values()})
+    text = "train although some rows have these faults"
+    add("--accept_rows", "--accept-rows", nargs="+", choices=faults, default=[], help=text)
+
+
+def _check_data_flags(own: Any) -> None:
+    """Checks and converts those flags. The parser would not do so for values from a YAML file."""
+    try:
+        own.encoding = codecs.lookup(own.encoding).name
+    except LookupError:
+        raise DilocoError(f"--encoding {own.encoding} is unknown; try cp1252 or latin-1") from None
+    if own.dataset_part:
+        match = re.fullmatch(r"(\d+)/(\d+)", str(own.dataset_part))
+        if not match or not 1 <= int(match[1]) <= int(match[2]):
+            raise DilocoError(f"--dataset_part {own.dataset_part}: expected a part such as 1/2")
+        own.dataset_part = int(match[1]), int(match[2])
 
 
 def _refuse_unknown(flags: list[str]) -> None:
@@ -189,7 +219,8 @@ def _run_sections(run: Any, steps: int, batch: int, weighs_sites: bool) -> dict[
     sections: dict[str, Any] = {
         "run": {"name": "sft"},
         "train": {"tokens": f"{steps} steps", "batch_tokens": batch},
-        "join": {"wait_for": run.sites},
+        # A further site would take steps that the plan has given to the others' rows.
+        "join": {"wait_for": run.sites, "max_workers": run.sites},
         "export": {"every": "10 rounds"},
     }
     if weighs_sites:
@@ -212,29 +243,33 @@ def _site_command(flags: list[str], has_data: bool) -> str:
     return shlex.join(["python", "-m", "diloco.sft", *site_flags, *data])
 
 
-def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
+def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> None:
     """Loads this site's rows, trains until the run ends, and saves the final model."""
     set_seed(args.seed)
     use_private_cache(script, mixture)
-    splits = load_splits(script, args, mixture)
+    load = functools.partial(load_splits, script, args, mixture, own)
+    splits = load(PLAN_FORMAT)
     if args.assistant_only_loss is None:
         args.assistant_only_loss = "messages" in next(iter(splits[0]))
+    checked = functools.partial(CheckedTrainer, accepted=own.accept_rows)
     prepare_output(args.output_dir, model.model_name_or_path, model.use_peft)
     try:
-        trainer = _trainer(CheckedTrainer, args, model, *splits)
+        trainer = _trainer(checked, args, model, *splits)
     except DilocoError:
         raise
     except Exception as error:  # A template without marks has no exception of its own.
         advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
     trainer.show_row()
-    if mixture.test_split_size or EDGES in next(iter(splits[0])):
-        trainer.load_legacy_splits = lambda: load_splits(script, args, mixture, legacy=True)
+    if mixture.test_split_size or args.do_eval or EDGES in next(iter(splits[0])):
+        trainer.load_legacy_splits = load
     coverage = train(trainer)
     save_model(trainer)
-    coverage.report()
-    trainer.accelerator.print(f"The run has finished, and its model is in {args.output_dir}.")
+    is_main = trainer.accelerator.is_local_main_process
     trainer.accelerator.end_training()
+    coverage.report()
+    if is_main:
+        print(f"The run has finished, and its model is in {args.output_dir}.")
 
 
 def _limit_hub_kernels(model_options: dict[str, Any]) -> None:
@@ -247,7 +282,7 @@ def _limit_hub_kernels(model_options: dict[str, Any]) -> None:
         os.environ["USE_HUB_KERNELS"] = "0"
 
 
-def _trainer(kind: type, args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
+def _trainer(kind: Any, args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
     """Builds a trainer of the class `kind`, with the same model for `init` and for every site."""
     given = {"revision": model.model_revision, "attn_implementation": model.attn_implementation}
     args.model_init_kwargs = {"dtype": model.dtype, **given, **(args.model_init_kwargs or {})}

@@ -1,11 +1,12 @@
 """Checks what a site of `diloco.sft` will train on, in the tokens that TRL has prepared.
 
 TRL drops or cuts a row without an error, and a chat template may leave text out. The command
-therefore trains with `CheckedTrainer`, which reports such rows by their numbers.
+therefore trains with `CheckedTrainer`, which refuses such rows and gives their numbers.
 """
 
 import collections
 import copy
+import functools
 import itertools
 import re
 from collections.abc import Callable, Iterator
@@ -17,10 +18,11 @@ from transformers import set_seed
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.watchdog import notify
-from .rows import ROW_NUMBER, checked_part, listed
+from .files import listed
+from .rows import ROW_NUMBER, checked_part
 from .text import EDGES, as_sequences
 
-_DROPPED = "dropped %d of %d rows: no answer within --max_length"
+_DROPPED = "%d of %d rows have no answer within --max_length; raise it"
 _CUT = (
     "%d of %d rows lose part of their trained text to --max_length; raise it, or give plain text "
     "--packing --packing_strategy wrapped"
@@ -33,6 +35,8 @@ _PLAIN = (
     "%d of %d rows get no chat template, because `prompt` and `completion` are plain text; "
     "write them as `messages` for a chat model"
 )
+# A site refuses rows with these faults, unless --accept_rows has the fault's word.
+FAULTS = {_DROPPED: "cut", _CUT: "cut", _EMPTY: "empty", _OMITTED: "omitted", _ODD_ROLE: "role"}
 _SHOWN_CHARACTERS = 200  # `show_row` prints so many from each end of a span.
 _SHOWN_SPANS = 8
 
@@ -42,8 +46,13 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
 
     rows_read = 0
     packs_known_rows = False
-    # This reads the rows as a run without a plan's format needs them, if they would differ.
-    load_legacy_splits: Callable[[], list[Any]] | None = None
+    # This reads the rows as a plan of an earlier format needs them, if they would differ.
+    load_legacy_splits: Callable[[int], list[Any]] | None = None
+
+    def __init__(self, *arguments: Any, accepted: list[str], **options: Any) -> None:
+        """`accepted` has the words of the faults that the user accepts."""
+        self._accepted = accepted
+        super().__init__(*arguments, **options)
 
     def _prepare_dataset(
         self, dataset: Any, processor: Any, args: Any, packing: bool, formatter: Any, name: str
@@ -60,9 +69,11 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
             dataset = super()._prepare_dataset(dataset, processor, whole, False, formatter, name)
             self.packs_known_rows = packing and hasattr(dataset, "__len__")
             self._check(dataset, args)
+            if not hasattr(dataset, "__len__") and "cut" not in self._accepted:
+                dataset = dataset.filter(functools.partial(_refuse_cut, args))
         return super()._prepare_dataset(dataset, processor, args, packing, formatter, name)
 
-    def use_legacy_rows(self) -> None:
+    def use_legacy_rows(self, plan_format: int) -> None:
         """Replaces the rows with those that a run of an earlier release has begun with."""
         if not self.load_legacy_splits:
             return
@@ -70,7 +81,7 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
         self.accelerator.print("An earlier release has planned this run, so it keeps these rows:")
         set_seed(args.seed)  # Every rank and every restart must hold out the same rows.
         packings = args.packing, args.packing if args.eval_packing is None else args.eval_packing
-        splits = self.load_legacy_splits()
+        splits = self.load_legacy_splits(plan_format)
         for name, rows, packs in zip(("train", "eval"), splits, packings, strict=False):
             if not self._is_vision_dataset:
                 rows = self._prepare_dataset(rows, self.processing_class, args, packs, None, name)
@@ -103,17 +114,35 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
             number = row.get(ROW_NUMBER, self.rows_read)
             for fault in {*_cuts(row["labels"], args), *_omissions(row, number, self._tokenizer)}:
                 found[fault].append(number)
+        problems = {
+            fault: f"{fault % (len(numbers), self.rows_read)} (rows {listed(sorted(numbers))})"
+            for fault, numbers in found.items()
+        }
+        words = {FAULTS[fault] for fault in found if fault in FAULTS}
+        if refused := [f for f in found if f in FAULTS and FAULTS[f] not in self._accepted]:
+            raise DilocoError(
+                "".join(f"{problems[fault]}\n" for fault in refused)
+                + f"To train regardless, give --accept_rows {' '.join(sorted(words))}"
+            )
         if args.process_index == 0:
-            for fault, numbers in found.items():
-                logger.warning(
-                    fault + " (rows %s)", len(numbers), self.rows_read, listed(sorted(numbers))
-                )
+            for problem in problems.values():
+                logger.warning("%s", problem)
             read = "read" if hasattr(rows, "__len__") else "checked only the stream's first"
             notify(f"{read} {self.rows_read} training rows, and dropped {len(found[_DROPPED])}")
 
 
+def _refuse_cut(args: trl.SFTConfig, row: dict[str, Any]) -> bool:
+    """Checks the rows of a stream as they come, since only its first were checked before."""
+    if any(_cuts(row["labels"], args)):
+        raise DilocoError(
+            f"a row of the stream has {len(row['labels'])} tokens, and --max_length would cut its "
+            "trained text; raise it, or give --accept_rows cut"
+        )
+    return True
+
+
 def _cuts(labels: list[int], args: trl.SFTConfig) -> Iterator[str]:
-    """Yields the warning for a row that --max_length drops or shortens."""
+    """Yields the fault of a row that --max_length drops or shortens."""
     kept = labels
     if args.max_length and (not args.packing or args.packing_strategy == "bfd"):
         keeps_end = args.truncation_mode == "keep_end" and not args.packing

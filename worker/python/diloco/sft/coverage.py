@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import torch
 from transformers import TrainerCallback
 
-from .._base.log import logger
+from .._base.errors import DilocoError
 from .._base.private import private_file
 from .._base.watchdog import notify
 from .._resume.related_runs import RUN_DIGITS
@@ -35,7 +35,8 @@ class Coverage(TrainerCallback):
     file for each start, beside the state for restarts.
     """
 
-    def __init__(self, trainer: Any) -> None:
+    def __init__(self, trainer: Any, plans_all_rows: bool) -> None:
+        self._plans_all_rows = plans_all_rows
         self._trainer = trainer
         self._rows: list[int] = []
         self._path: Path | None = None
@@ -61,7 +62,11 @@ class Coverage(TrainerCallback):
             self._record([row for own in self._session.ranks.collect(rows) for row in own])
 
     def report(self) -> None:
-        """Prints how many of this site's rows are in the final model, once the run has finished."""
+        """Prints how many of this site's rows are in the final model, once the run has finished.
+
+        Raises:
+            DilocoError: The plan had a pass over all rows, but the model lacks some.
+        """
         if not self._path:
             return
         session, rows = self._session, self._trainer.train_dataset
@@ -80,29 +85,26 @@ class Coverage(TrainerCallback):
             return
         collate = self._trainer.data_collator
         given = collections.Counter(digest for row in rows for digest in _digests(collate([row])))
-        if missing := (given - trained).total():
-            logger.warning(
-                "%d of this site's %d %s are not in the model%s. Either the run was too short "
-                "for them, or a site was added, steps were undone, or the rows or ranks changed. "
-                "For further passes, raise train.tokens with dilococtl set and restart the sites",
-                missing,
-                given.total(),
-                unit,
-                doubt,
-            )
-        else:
+        missing = (given - trained).total()
+        if not missing:
             notify(f"all {given.total()} {unit} of this site are in the model")
+            return
+        count = f"{missing} of this site's {given.total()} {unit} are not in the model{doubt}"
+        advice = "raise train.tokens with dilococtl set, and start the sites again"
+        if self._plans_all_rows:
+            raise DilocoError(
+                f"{count}, although the plan had a pass over all. The run was shortened, a site "
+                "was added, or this site's rows, ranks or scratch directory changed. The model is "
+                f"in {self._trainer.args.output_dir}; to train the rest, {advice}"
+            )
+        notify(f"{count}, as the plan had no whole pass; for more, {advice}")
 
     def _record(self, rows: list[int]) -> None:
         if not self._path:
             return
         step = _Step(self._session._lineage, self._session.version, self._session.position, rows)
-        try:
-            with private_file(self._path).open("a") as file:
-                print(json.dumps(step), file=file)
-        except OSError as error:
-            self._path = None
-            logger.warning("cannot record which rows are in the model: %s", error)
+        with private_file(self._path).open("a") as file:
+            print(json.dumps(step), file=file)
 
 
 def _surviving(directory: Path, end: _Step) -> list[_Step]:

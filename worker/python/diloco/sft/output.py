@@ -14,7 +14,7 @@ from typing import Any
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._export.pretrained import PROCESSOR_FILES, TOKENIZER_FILES
-from .rows import listed
+from .files import listed
 
 # Saving would overwrite or delete these, or from_pretrained would load them with the new model.
 _MODEL_FILES = re.compile(

@@ -26,7 +26,7 @@ from .._base.watchdog import notify
 from .coverage import Coverage
 
 PLAN_FILE = "site-plan.json"  # The initial file carries it, and the coordinator serves it.
-PLAN_FORMAT = 2
+PLAN_FORMAT = 3
 _SAMPLED_ROWS = 2000
 _MAX_STREAMED_ROWS = 20_000  # Every rank holds them in memory.
 
@@ -45,8 +45,9 @@ def train(trainer: Any) -> Coverage:
     """Sizes the batches as the run has planned, reports the passes, and joins."""
     plan = _fetch_plan()
     legacy = "format" not in plan
-    if legacy:
-        trainer.use_legacy_rows()
+    if plan.get("format", 1) < PLAN_FORMAT:
+        trainer.use_legacy_rows(plan.get("format", 1))
+    is_whole_pass = False
     if epoch_steps := plan.get("epoch_steps"):
         if not hasattr(trainer.train_dataset, "__len__"):
             trainer.train_dataset = list(trainer.train_dataset.take(_MAX_STREAMED_ROWS + 1))
@@ -75,11 +76,12 @@ def train(trainer: Any) -> Coverage:
         text = f"this site reads its rows once in {steps} steps"
         if "steps" in plan:
             text += f", so the planned {plan['steps']} steps are {plan['steps'] / steps:.2f} passes"
+            is_whole_pass = plan["steps"] >= steps and not legacy
         if trainer.is_world_process_zero():
             notify(f"{text}; sites weigh {'by their data' if epoch_steps else 'equally'}")
     elif not legacy and trainer.args.train_sampling_strategy != "sequential":
         trainer.train_dataset = _ShuffledStream(trainer.train_dataset)
-    coverage = Coverage(trainer)
+    coverage = Coverage(trainer, is_whole_pass and not trainer.args.dataloader_drop_last)
     trainer.add_callback(coverage)
     huggingface.train(trainer)
     return coverage

@@ -1,4 +1,4 @@
-"""Reads the rows of a site of `diloco.sft`, and says which files it reads and which it does not.
+"""Reads the rows of a site of `diloco.sft`, and keeps its validation rows out of training.
 
 The command calls `load_splits`, and gives the result to TRL's trainer.
 """
@@ -8,30 +8,37 @@ import glob
 import hashlib
 import json
 import os
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import datasets
 import trl
+from huggingface_hub import metadata_load
 
+from .._adapters.frameworks import replaced
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.watchdog import notify
-from .text import EDGES, encoding_of, load_texts, unpacked
+from .files import Decoder, check_files, listed
+from .text import EDGES, load_texts
 
 ROW_NUMBER = "diloco_row"  # This column keeps a row's place in its file through a split.
 STREAMED_ROWS = 100  # The checks read so many rows of a stream.
-_MAX_LISTED = 10
-_TEXT_SUFFIXES = ".txt", ".text", ".md"
+# `datasets` knows neither the last two suffixes nor any in capitals.
+_FORMATS = {".json": "json", ".jsonl": "json", ".csv": "csv", ".parquet": "parquet", ".txt": "text"}
+_FORMATS |= {".text": "text", ".md": "text"}
 
 
-def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = False) -> list[Any]:
+def load_splits(
+    script: Any, args: trl.SFTConfig, mixture: Any, own: Any, plan_format: int
+) -> list[Any]:
     """Returns the training rows, and the validation rows if they are wanted.
 
-    `legacy` is for a run that an earlier release has planned. Each line of a text is then a row,
-    and validation rows are drawn at random.
+    `own` has the command's own flags. A run keeps the rows of the release that has planned it. In
+    `plan_format` 1, each line of a text is a row, and validation rows are drawn at random. Before
+    format 3, the training split keeps its copies of validation rows.
     """
+    legacy, decoder = plan_format == 1, Decoder(own.encoding, own.skip_bad)
     source = "`datasets`" if mixture.datasets else script.dataset_name
     if not source:
         raise DilocoError("give this site's data as --dataset_name: a file, directory or hub name")
@@ -48,9 +55,10 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = F
     read = [train] if mixture.test_split_size else names
     try:
         if mixture.datasets:
-            found = _load_mixture(mixture, args)
+            found = _load_mixture(mixture, args, decoder)
         else:
-            found = _load(script, args, read, bool(mixture.test_split_size), legacy)
+            in_passages = bool(mixture.test_split_size or own.dataset_part)
+            found = _load(script, args, read, decoder, in_passages, legacy)
     except DilocoError:
         raise
     except Exception as error:  # Each format's reader has its own exceptions.
@@ -80,8 +88,45 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = F
         if args.process_index == 0:
             unit = "passages" if EDGES in rows.column_names else "rows"
             notify(f"--test_split_size holds out {len(held_out)} of {len(numbered)} {unit}")
-        return [rows, held_out][: len(names)]
-    return [found[name] for name in names]
+        splits = [rows, held_out][: len(names)]
+    else:
+        splits = [found[name] for name in names]
+    if len(splits) > 1 and plan_format >= 3:
+        splits[0] = _without(splits[0], splits[1], args)
+    if own.dataset_part:
+        splits[0] = _part(splits[0], *own.dataset_part)
+    return splits
+
+
+def _without(rows: Any, held_out: Any, args: trl.SFTConfig) -> Any:
+    """Drops the training rows that are copies of validation rows."""
+    first = next(iter(rows))
+    spare = {EDGES} if EDGES in first else _spare_columns(first, args.dataset_text_field)
+    columns = sorted(first.keys() - spare - {ROW_NUMBER})
+
+    def content(row: dict[str, Any]) -> float:
+        return _hash({key: row.get(key) for key in columns})
+
+    hashes = {content(row) for row in held_out}
+    if not isinstance(rows, datasets.Dataset):
+        return rows.filter(lambda row: content(row) not in hashes)
+    kept = [number for number, row in enumerate(rows) if content(row) not in hashes]
+    if not kept:
+        raise DilocoError("every training row is also a validation row; remove eval_strategy")
+    if len(kept) == len(rows):
+        return rows
+    if args.process_index == 0:
+        notify(f"dropped {len(rows) - len(kept)} training rows that are also validation rows")
+    return rows.select(kept)
+
+
+def _part(rows: Any, number: int, parts: int) -> Any:
+    """Returns one of several parts, counted from 1, which together have every row once."""
+    if not isinstance(rows, datasets.Dataset):  # Each site shuffles a stream in its own way.
+        return rows.filter(lambda row: int(_hash(row) * 2**32) % parts == number - 1)
+    if len(rows) < parts:
+        raise DilocoError(f"--dataset_part cannot divide {len(rows)} rows into {parts} parts")
+    return rows.shard(parts, number - 1, contiguous=False)
 
 
 def _split_by_content(rows: Any, size: float, text: str) -> tuple[Any, Any]:
@@ -115,47 +160,50 @@ def checked_part(rows: Any) -> Any:
     return rows if isinstance(rows, datasets.Dataset) else rows.take(STREAMED_ROWS)
 
 
-def listed(items: Iterable[object]) -> str:
-    """Names the first few, with control characters escaped."""
-    texts = [repr(item) for item in items]
-    more = len(texts) - _MAX_LISTED
-    first = ", ".join(texts[:_MAX_LISTED])
-    return f"{first} and {more} more" if more > 0 else first
-
-
-def _load(script: Any, args: Any, splits: list[str], holds_out: bool, legacy: bool) -> Any:
+def _load(
+    script: Any, args: Any, splits: list[str], decoder: Decoder, in_passages: bool, legacy: bool
+) -> Any:
     options = {"path": script.dataset_name, "name": script.dataset_config}
     file = Path(script.dataset_name).absolute()
     if file.is_file():
         options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
-        if file.suffix.lower() in _TEXT_SUFFIXES:
-            options |= {"path": "text", "data_files": glob.escape(str(file))}
+        if kind := _FORMATS.get(file.suffix.lower()):
+            options |= {"path": kind, "data_files": glob.escape(str(file))}
     elif file.is_dir():
         options["path"] = os.path.abspath(file)  # `datasets` cannot name the data of ".".
     elif not file.exists() and {".json", ".jsonl", ".csv", ".parquet", ".txt"} & {*file.suffixes}:
         raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
     builder = _report_files(options, splits, args)
-    known = (builder.config.data_files or {}) if file.exists() else {}
-    local = {name: known[name] for name in splits if name in known}
-    if local and _reads_lines(builder) and not legacy:
+    local = _local_files(builder, splits)
+    if file.exists() and local and _reads_lines(builder) and not legacy:
         is_stream = script.dataset_streaming
-        return {name: load_texts(local[name], is_stream, holds_out) for name in local}
+        return {name: load_texts(local[name], decoder, is_stream, in_passages) for name in local}
+    options = _strict_options(options, builder, local, decoder, args)
+    return datasets.load_dataset(**options, streaming=script.dataset_streaming)
+
+
+def _local_files(builder: Any, splits: list[str]) -> dict[str, list[str]]:
+    """Returns the files of those splits, unless they are remote."""
+    known = builder.config.data_files or {}
+    files = {name: list(known[name]) for name in splits if name in known}
+    return files if all(os.path.isfile(f) for each in files.values() for f in each) else {}
+
+
+def _strict_options(
+    options: dict[str, Any], builder: Any, local: dict[str, list[str]], decoder: Decoder, args: Any
+) -> dict[str, Any]:
+    """Returns the arguments with which `load_dataset` reads the builder's files as they are."""
     _warn_of_lines(builder, args)
-    if builder.name in ("csv", "json"):
-        encodings = {encoding_of(each) for files in local.values() for each in unpacked(files)}
-        if len(encodings) == 1 and "utf-8" not in encodings:
-            options["encoding"] = encodings.pop()
-    is_csv = builder.name == "csv"
-    if is_csv:  # Cells such as `None` and `007` must stay text.
+    separator = getattr(builder.config, "sep", None)
+    if builder.name in ("csv", "json", "text"):
+        readable = {name: decoder.as_utf8(files, builder) for name, files in local.items()}
+        if readable != local:
+            options = {"path": builder.name, "data_files": readable}
+            options |= {"sep": separator} if separator else {}
+    if builder.name == "csv":  # Cells such as `None` and `007` must stay text.
         columns = "prompt", "completion", args.dataset_text_field
-        options |= {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
-    found = datasets.load_dataset(**options, streaming=script.dataset_streaming)
-    if is_csv and any("__index_level_0__" in (rows.column_names or ()) for rows in found.values()):
-        raise DilocoError(
-            f"{file}: row 1 has more fields than the header; separate the columns with commas, "
-            "and quote text that has one"
-        )
-    return found
+        options = options | {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
+    return options
 
 
 def _reads_lines(builder: Any) -> bool:
@@ -174,35 +222,45 @@ def _cell(text: str) -> str | None:
     return text or None
 
 
-def _load_mixture(mixture: Any, args: trl.SFTConfig) -> Any:
-    for each in mixture.datasets:
-        options = {key: getattr(each, key) for key in ("path", "name", "data_dir", "data_files")}
-        splits = [part.partition("[")[0] for part in each.split.split("+")]
-        _warn_of_lines(_report_files(options, splits, args), args)
-    return trl.get_dataset(dataclasses.replace(mixture, test_split_size=None))
+def _load_mixture(mixture: Any, args: trl.SFTConfig, decoder: Decoder) -> Any:
+    load = datasets.load_dataset
+
+    def load_strictly(split: str, streaming: bool, **options: Any) -> Any:
+        splits = [part.partition("[")[0] for part in split.split("+")]
+        builder = _report_files(options, splits, args)
+        options = _strict_options(options, builder, _local_files(builder, splits), decoder, args)
+        return load(**options, split=split, streaming=streaming)
+
+    with replaced(datasets, "load_dataset", load_strictly):
+        return trl.get_dataset(dataclasses.replace(mixture, test_split_size=None))
 
 
 def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfig) -> Any:
-    """Returns the builder, which has the format that `datasets` has chosen."""
+    """Checks and prints the files. Returns the builder, with the format that `datasets` chose."""
     builder = datasets.load_dataset_builder(**options)
-    if args.process_index != 0:
-        return builder
-    files = {name: (builder.config.data_files or {}).get(name, []) for name in splits}
-    for name in filter(files.get, splits):
-        notify(f"{name} files: {listed(files[name])}")
+    files = {str(name): list(each) for name, each in (builder.config.data_files or {}).items()}
     root = options.get("data_dir") or ""
     if os.path.isdir(options["path"]):
         root = os.path.join(options["path"], root)
-    if root and not options.get("data_files"):
-        read = {os.path.realpath(file) for name in splits for file in files[name]}
-        found = glob.glob(os.path.join(glob.escape(root), "**"), recursive=True)
-        if unread := [f for f in found if os.path.isfile(f) and os.path.realpath(f) not in read]:
-            logger.warning(
-                "these files are not read: %s. `datasets` reads one format, and takes words such "
-                "as train, test and dev in a name for splits; rename or merge the files",
-                listed(sorted(unread)),
-            )
+    given = options.get("data_files")
+    if given:
+        for name, patterns in datasets.data_files.sanitize_patterns(given).items():
+            for pattern in patterns:
+                found = glob.glob(os.path.join(glob.escape(root), pattern), recursive=True)
+                if len(found) > 1 and str(name) in splits:
+                    check_files(found, {str(name): files[str(name)]})
+    elif root and not _declares_files(Path(options["path"], "README.md")):
+        check_files(glob.glob(os.path.join(glob.escape(root), "**"), recursive=True), files)
+    if args.process_index == 0:
+        for name, each in files.items():
+            remark = "" if name in splits else ", which are not read"
+            notify(f"{name} files{remark}: {listed(each)}")
     return builder
+
+
+def _declares_files(card: Path) -> bool:
+    """Whether a dataset card lists the files of each split, as on the hub."""
+    return card.is_file() and "configs" in (metadata_load(card) or {})
 
 
 def _spare_columns(row: dict[str, Any], text: str) -> set[str]:

@@ -4,48 +4,23 @@ rows.py loads such files in pieces with `load_texts`. check.py then calls `as_se
 joins the pieces' tokens and cuts them to the training length.
 """
 
-import codecs
-import io
-import os
 import zlib
 from collections.abc import Iterator
 from typing import Any
 
 import datasets
 import trl
-from datasets.utils.file_utils import xopen
 
-from .._base.errors import DilocoError
+from .files import Decoder, stamps, unpacked
 
 EDGES = "diloco_edges"  # This column says whether a piece begins its file, and whether it ends it.
 _PIECE_CHARACTERS = 32_768  # Tokenising a whole file at once could exhaust the memory.
 _PASSAGE_LINES = 32  # The mean length of a passage in a text without blank lines.
-_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",  # It begins like the mark of UTF-16.
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 
 
-def unpacked(files: list[str]) -> list[str]:
-    """Returns names for `xopen`, which reach into archives and compressed files."""
-    manager = datasets.StreamingDownloadManager()
-    return [*manager.iter_files(manager.extract([*map(str, files)]))]
-
-
-def encoding_of(file: str) -> str:
-    """Returns the file's encoding, by its byte order mark or else by an early zero byte."""
-    with xopen(file, "rb") as raw:
-        head = raw.read(4)
-    unmarked = {0: "utf-16-be", 1: "utf-16-le"}.get(head.find(0), "utf-8")
-    return next((name for mark, name in _MARKS.items() if head.startswith(mark)), unmarked)
-
-
-def load_texts(files: list[str], is_stream: bool, in_passages: bool) -> Any:
+def load_texts(files: list[str], decoder: Decoder, is_stream: bool, in_passages: bool) -> Any:
     """Returns the files in pieces. Passages are small pieces, which can be held out."""
-    stamps = [(os.stat(file).st_mtime_ns, os.stat(file).st_size) for file in files]
-    given = {"files": unpacked(files), "cache_key": str(stamps)}
+    given = {"files": unpacked(files), "decoder": decoder, "cache_key": stamps(files)}
     kind = datasets.IterableDataset if is_stream else datasets.Dataset
     lines = _PASSAGE_LINES if in_passages else 0
     pieces = kind.from_generator(_pieces, gen_kwargs={**given, "lines": lines})
@@ -54,11 +29,13 @@ def load_texts(files: list[str], is_stream: bool, in_passages: bool) -> Any:
     return pieces
 
 
-def _pieces(files: list[str], lines: int, cache_key: str) -> Iterator[dict[str, Any]]:
+def _pieces(
+    files: list[str], decoder: Decoder, lines: int, cache_key: str
+) -> Iterator[dict[str, Any]]:
     """Unless `lines` is 0, a piece ends after a blank line, or after about so many lines."""
     for file in files:
         text, begins = "", True
-        for line in _lines(file):
+        for line in decoder.lines(file):
             # A passage's ends depend only on the lines there, so edits elsewhere do not move them.
             is_due = lines and (text.endswith("\n\n") or zlib.crc32(line.encode()) % lines == 0)
             if (is_due or len(text) > _PIECE_CHARACTERS) and line.strip() and text.strip():
@@ -67,14 +44,6 @@ def _pieces(files: list[str], lines: int, cache_key: str) -> Iterator[dict[str, 
             text += line
         if text.strip():
             yield {"text": text.rstrip("\n") + "\n", EDGES: [begins, True]}
-
-
-def _lines(file: str) -> Iterator[str]:
-    with xopen(file, "rb") as raw, io.TextIOWrapper(raw, encoding_of(file)) as lines:
-        try:
-            yield from (line.lstrip("\ufeff").removesuffix("\n") + "\n" for line in lines)
-        except UnicodeError:
-            raise DilocoError(f"{file} is neither UTF-8 nor UTF-16; save it as UTF-8") from None
 
 
 def as_sequences(pieces: Any, tokenizer: Any, length: int) -> Any:

@@ -14,8 +14,9 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event);
 absl::Status OnEvent(Draft& draft, const BeatEvent& event);
 absl::Status OnEvent(Draft& draft, const LeaveEvent& event);
 void LoseSilentWorkers(Draft& draft);
-// A lost worker was heard of: it is active again.
-void TakeBack(Draft& draft, const std::string& worker);
+// A lost worker was heard of: it is active again, unless another worker has
+// taken its data. That is FAILED_PRECONDITION.
+absl::Status TakeBack(Draft& draft, const std::string& worker);
 
 // decide_probe.cc
 absl::Status OnEvent(Draft& draft, const ProbeEvent& event);

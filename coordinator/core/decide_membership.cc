@@ -125,25 +125,6 @@ absl::Status CheckRoom(const Draft& draft, const std::string& joiner) {
                    "raise it, or remove one (dilococtl drain or evict)"));
 }
 
-// Two Python loops on the same rows would train some twice and others never.
-absl::Status CheckRowsAreOwn(const Draft& draft, const JoinEvent& event) {
-  if (event.data_digest.empty() || draft.state().finished)
-    return absl::OkStatus();
-  for (const auto& [name, other] : draft.soft().workers) {
-    if (name == event.worker || other.data_digest != event.data_digest ||
-        !LeaseAlive(draft, name)) {
-      continue;
-    }
-    return absl::FailedPreconditionError(absl::StrCat(
-        "worker ", name, " already trains on the same rows as worker ",
-        event.worker,
-        ". Give each site its own data, or restart every site with its own "
-        "part: --dataset_part I/N in diloco.sft, or dataset.shard(N, I) in a "
-        "script"));
-  }
-  return absl::OkStatus();
-}
-
 // Returns the stage that begins with this join, if the worker's data is new.
 absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
                                                   const JoinEvent& event) {
@@ -184,21 +165,48 @@ bool DrawsOnlyFrom(const DataStage& a, const DataStage& b) {
   });
 }
 
-// Two workers with the same data would each draw all of it, in another order.
-// Mixtures that share only some of their sources do so on purpose.
-absl::Status CheckDataIsFree(const Draft& draft, const std::string& joiner,
-                             const DataStage& stage) {
-  if (draft.policy().admits_one_source_twice) return absl::OkStatus();
+std::string RowsOf(const Draft& draft, const std::string& worker) {
+  const auto heard = draft.soft().workers.find(worker);
+  return heard == draft.soft().workers.end() ? "" : heard->second.data_digest;
+}
+
+const DataStage* StageOfWorker(const WorkerState* worker) {
+  return worker == nullptr || worker->stages.empty() ? nullptr
+                                                     : &worker->stages.back();
+}
+
+// Two workers with the same data would train on some of it twice. Mixtures that
+// share only some of their sources do so on purpose. A native worker's data is
+// its `stage`, and a Python loop's is the digest of its `rows`.
+//
+// ALREADY_EXISTS makes a joiner wait, so it can replace a worker that died.
+absl::Status CheckDataIsFree(const Draft& draft, const std::string& worker,
+                             const DataStage* stage, const std::string& rows) {
+  if (draft.policy().admits_one_source_twice || draft.state().finished)
+    return absl::OkStatus();
   for (const auto& [name, other] : draft.state().workers) {
-    if (name == joiner || other.stages.empty() || !LeaseAlive(draft, name) ||
-        !DrawsOnlyFrom(stage, other.stages.back()) ||
-        !DrawsOnlyFrom(other.stages.back(), stage))
-      continue;
-    // With this code the joiner waits, so it can replace a worker that died.
-    return absl::AlreadyExistsError(absl::StrCat(
-        "worker ", name, " already trains on this data, so ", joiner,
-        " would repeat it. Give each site its own --text or --shard. To have "
-        "the run divide one text among its sites, name that in data.text"));
+    if (name == worker || !LeaseAlive(draft, name)) continue;
+    const DataStage* const taken = StageOfWorker(&other);
+    if (stage != nullptr && taken != nullptr && DrawsOnlyFrom(*stage, *taken) &&
+        DrawsOnlyFrom(*taken, *stage)) {
+      return absl::AlreadyExistsError(absl::StrCat(
+          "worker ", name, " already trains on this data, so ", worker,
+          " would repeat it. Give each site its own --text or --shard. To have "
+          "the run divide one text among its sites, name that in data.text"));
+    }
+    if (rows.empty() || rows != RowsOf(draft, name)) continue;
+    // A loop takes longer than this to start, so it is no replacement.
+    const bool is_beating = draft.now() - LastHeard(draft.soft(), name) <
+                            BeatInterval(draft.policy());
+    return absl::Status(
+        is_beating ? absl::StatusCode::kFailedPrecondition
+                   : absl::StatusCode::kAlreadyExists,
+        absl::StrCat(
+            "worker ", name, " already trains on the same rows as worker ",
+            worker,
+            ". Give each site its own data, or restart every site with its own "
+            "part: --dataset_part I/N in diloco.sft, or dataset.shard(N, I) in "
+            "a script"));
   }
   return absl::OkStatus();
 }
@@ -215,26 +223,34 @@ absl::Status CheckRunTextIsRead(const Draft& draft, const std::string& joiner) {
   }
   if (policy.expected_workers != 1 && sites < SitesToAwait(policy))
     return absl::OkStatus();
-  return absl::FailedPreconditionError(absl::StrCat(
-      "if worker ", joiner,
-      " trains on its own text, no expected site trains on the run's "
-      "data.text. First start a site without --text or --shard. If every site "
-      "has its own text, give config init --eval-text instead of --text"));
+  // Without join.expected, a site for the run's text may still come, so the
+  // joiner waits for it.
+  return absl::Status(
+      policy.expected_workers == 0 ? absl::StatusCode::kResourceExhausted
+                                   : absl::StatusCode::kFailedPrecondition,
+      absl::StrCat(
+          "if worker ", joiner,
+          " trains on its own text, no expected site trains on the run's "
+          "data.text. First start a site without --text or --shard. If every "
+          "site has its own text, give config init --eval-text instead of "
+          "--text"));
 }
 
 // `stage` is the result of NewStage.
 absl::Status CheckOwnData(const Draft& draft, const JoinEvent& event,
                           const std::optional<DataStage>& stage) {
   if (stage.has_value()) {
-    RETURN_IF_ERROR(CheckDataIsFree(draft, event.worker, *stage));
+    RETURN_IF_ERROR(
+        CheckDataIsFree(draft, event.worker, &*stage, event.data_digest));
     return CheckRunTextIsRead(draft, event.worker);
   }
   // Another worker may have taken this one's data while it was away.
   const WorkerState* worker = FindWorker(draft, event.worker);
-  if (worker == nullptr || worker->stages.empty() ||
-      worker->membership == Membership::kActive)
-    return absl::OkStatus();
-  return CheckDataIsFree(draft, event.worker, worker->stages.back());
+  const bool was_away =
+      worker != nullptr && worker->membership != Membership::kActive;
+  return CheckDataIsFree(draft, event.worker,
+                         was_away ? StageOfWorker(worker) : nullptr,
+                         event.data_digest);
 }
 
 }  // namespace
@@ -255,14 +271,12 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
         // It came late: a session that nobody gets must not take the name.
         return StaleJoin(event, "left");
       }
-      TakeBack(draft, event.worker);
-      return absl::OkStatus();
+      return TakeBack(draft, event.worker);
     }
     RETURN_IF_ERROR(CheckNotLate(*worker, event));
     RETURN_IF_ERROR(CheckKnownName(draft, *worker, event));
   }
   RETURN_IF_ERROR(CheckRoom(draft, event.worker));
-  RETURN_IF_ERROR(CheckRowsAreOwn(draft, event));
   RETURN_IF_ERROR(CheckTextJoin(draft.policy(), worker, event));
   ASSIGN_OR_RETURN(std::vector<uint32_t> files,
                    FilesHeld(draft.policy(), event));
@@ -304,7 +318,13 @@ absl::Status OnEvent(Draft& draft, const BeatEvent& event) {
     return absl::FailedPreconditionError(
         absl::StrCat("worker ", event.worker, " has left: join again"));
   }
-  TakeBack(draft, event.worker);
+  if (const absl::Status back = TakeBack(draft, event.worker); !back.ok()) {
+    // The worker hears of this at its next call, and ends.
+    draft.Say(absl::StrCat("worker ", event.worker,
+                           " has been replaced: ", back.message()));
+    draft.Add(WorkerDeparted{event.worker, Departure::kRefused,
+                             std::string(back.message())});
+  }
   return absl::OkStatus();
 }
 
@@ -340,10 +360,15 @@ void LoseSilentWorkers(Draft& draft) {
   }
 }
 
-void TakeBack(Draft& draft, const std::string& worker) {
-  if (draft.state().workers.at(worker).membership != Membership::kLost) return;
+absl::Status TakeBack(Draft& draft, const std::string& worker) {
+  const WorkerState& known = draft.state().workers.at(worker);
+  if (known.membership != Membership::kLost) return absl::OkStatus();
+  const absl::Status is_free = CheckDataIsFree(
+      draft, worker, StageOfWorker(&known), RowsOf(draft, worker));
+  if (!is_free.ok()) return absl::FailedPreconditionError(is_free.message());
   draft.Say(absl::StrCat("worker ", worker, " is back"));
   draft.Add(WorkerReturned{worker});
+  return absl::OkStatus();
 }
 
 absl::StatusOr<std::string> WorkerOfSession(const State& state,

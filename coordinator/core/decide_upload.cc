@@ -27,7 +27,7 @@ absl::Status OnEvent(Draft& draft, const UpdateVerifiedEvent& event) {
     case UploadVerdict::Kind::kSend:
       break;
   }
-  TakeBack(draft, event.worker);
+  RETURN_IF_ERROR(TakeBack(draft, event.worker));
   const State& state = draft.state();
   // A part may repeat in a healthy run, so ScreenRound looks for whole replays.
   std::optional<UpdateRefused> refused =

@@ -44,6 +44,14 @@ TEST_CASE("a second worker on the same rows is refused while the first runs") {
   CHECK(join("c", "other rows").ok());
   run.Do(LeaveEvent{"a", "drained"});
   CHECK(join("b", "rows").ok());
+
+  // A replacement waits for the lease of a silent worker, which then stays out.
+  run.Pass(run.policy.lease / 2, {"c"});
+  CHECK(join("d", "rows").code() == Code::kAlreadyExists);
+  run.Pass(run.policy.lease, {"c"});
+  REQUIRE(join("d", "rows").ok());
+  CHECK_FALSE(Has<WorkerReturned>(run.Do(BeatEvent{"b"})));
+  CHECK(Contains(run.Do(BeatEvent{"b"}).status, "worker d already trains"));
 }
 
 TEST_CASE("a Join call that comes once more after the worker left is void") {

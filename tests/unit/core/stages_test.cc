@@ -65,12 +65,25 @@ TEST_CASE_METHOD(StagedRun, "a second site on the same data is refused") {
   CHECK(absl::IsAlreadyExists(Offer({own})));
 }
 
+TEST_CASE_METHOD(StagedRun, "a lost worker returns unless it was replaced") {
+  const OfferedSource own = {"here", 1, {5}, {1000}};
+  const bool is_replaced = GENERATE(false, true);
+  REQUIRE(Offer({own}).ok());
+  Pass(policy.lease, {});
+  if (is_replaced) REQUIRE(Offer({own}, 0, "b").ok());
+  Do(BeatEvent{"a"});
+  CHECK((state.workers.at("a").membership == Membership::kLeft) == is_replaced);
+  CHECK(Do(BeatEvent{"a"}).status.ok() == !is_replaced);
+}
+
 TEST_CASE_METHOD(StagedRun, "one expected site must train on the run's text") {
   policy.private_text_awaits = true;
   policy.expected_workers = 2;
   const OfferedSource second = {"b", 1, {6}, {1000}};
   REQUIRE(Offer({{"a", 1, {5}, {1000}}}).ok());
   CHECK(absl::IsFailedPrecondition(Offer({second}, 0, "b")));
+  policy.expected_workers = 0;
+  CHECK(absl::IsResourceExhausted(Offer({second}, 0, "b")));
   REQUIRE(Offer({}, 0, "shared").ok());
   CHECK(Offer({second}, 0, "b").ok());
 }

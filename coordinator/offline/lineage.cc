@@ -117,6 +117,25 @@ absl::Status CheckNoPinAfter(const State& state, uint64_t version) {
       "); export or fork them first, and then pass --discard-pins"));
 }
 
+// The discarded versions are deleted only at the next start. A rollback leaves
+// no room for the run, because it must work on a disk that is nearly full.
+absl::Status CheckRoomToRollBack(const RunArchive& archive,
+                                 const ModelVersion& model) {
+  uint64_t added = 0, replaced = 0;
+  for (uint32_t f = 0; f < model.fragments.size(); ++f) {
+    const RunCreated::Fragment& first = archive.created().fragments[f];
+    const uint64_t bytes = first.theta_image.bytes + first.momentum_image.bytes;
+    const std::vector<uint64_t> snapshots = archive.versions().Snapshots(f);
+    if (std::ranges::count(snapshots, model.fragments[f]) == 0) {
+      added += bytes;
+    } else {
+      replaced = std::max(replaced, bytes);
+    }
+  }
+  return CheckRoomToWrite(archive.fs(), archive.dir(), added + replaced,
+                          RunRoom(), " with fork, or free some space");
+}
+
 absl::Status RemoveObjects(Bucket& bucket, const Bucket::Page& keys) {
   constexpr ptrdiff_t kPage = 1000;
   for (auto first = keys.begin(); first != keys.end();) {
@@ -322,6 +341,8 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
   ASSIGN_OR_RETURN(const ModelVersion model, FindWhole(*archive, stored, name));
   if (!discard_pins)
     RETURN_IF_ERROR(CheckNoPinAfter(archive->state(), model.version));
+  if (!stored.has_value())
+    RETURN_IF_ERROR(CheckRoomToRollBack(*archive, model));
   RETURN_IF_ERROR(BeginAt(*archive, model, stored, fact));
   fact.reason =
       absl::StrCat("rolled back from version ", ThetaVersion(archive->state()),

@@ -164,6 +164,14 @@ TEST_CASE("a command's files must leave the run the room for its rounds") {
   CHECK(absl::EndsWith(backup.status().message(), "write to another disk"));
 }
 
+TEST_CASE("a rollback without room for its snapshot writes nothing") {
+  Keeping run;
+  run.End();
+  run.SetFree(100);
+  const auto rolled = RollBack(&run.fs, kStateDir, {6, ModelName::kRound}, "");
+  CHECK(absl::EndsWith(rolled.status().message(), "or free some space"));
+}
+
 TEST_CASE("damaged and temporary files go when the disk is full") {
   Keeping run;
   const size_t before = run.Kept();

@@ -18,9 +18,9 @@
 
 namespace diloco {
 
-// The defaults of these keys follow the sites that join the run.
+// The defaults of these keys depend on the sites of the run.
 inline constexpr const char* kSiteKeys[] = {
-    "join.wait_for", "sync.min_updates", "sync.steps",
+    "join.wait_for", "sync.min_updates", "sync.steps",        "sync.flatten",
     "outer.lr",      "outer.momentum",   "train.optimizer.lr"};
 
 // Returns whether the run file leaves `key`, one of kSiteKeys, to the defaults.

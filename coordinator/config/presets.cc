@@ -5,6 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
 #include "common/base/logging.h"
+#include "coordinator/config/defaults.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/model_keys.h"
 
@@ -165,7 +166,7 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
   // The default of a preset that derives may be a number, and is `auto` here.
   const auto is_auto = [&](const char* key) {
     return config.derived.contains(key) ||
-           (row.derives && config.defaults.contains(key));
+           (row.derives && FollowsSites(config, key));
   };
   const auto outer = [&](const char* key, double preset, double file) {
     return PresetKey{key, row.derives ? "auto" : number(preset),

@@ -19,8 +19,9 @@ namespace {
 
 constexpr char kWarmupKey[] = "train.schedule.warmup_tokens";
 
-// These keys, and those that begin so, name the run's inputs or its place, or
-// are a part of the model's shape that follows from the rest.
+// A run stores no default for a key that begins with one of these prefixes.
+// Such a key names the run's inputs or its place, or follows from the model's
+// shape.
 constexpr const char* kKeysWithoutDefault[] = {
     "model.from",     "model.trainer",       "model.kv_heads", "model.head_dim",
     "model.tensors",  "model.max_positions", "data.text",      "data.manifest",
@@ -141,8 +142,8 @@ SettingValues SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
   return values.contains(kOuterLrKey) ? values : SettingValues();
 }
 
-// These values never change. A new key gets the one with which runs behave as
-// they did without the key.
+// The values in this table must never change. A new key gets the value with
+// which runs behave as they did without the key.
 SettingValues UnrecordedValues() {
   SettingValues values = {{"data.assignment", "local"},
                           {"data.mixture", "none"},

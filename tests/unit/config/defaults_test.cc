@@ -5,6 +5,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_replace.h"
+#include "coordinator/config/presets.h"
 #include "coordinator/config/stored_defaults.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/state_dir.h"
@@ -33,7 +34,7 @@ join: {expected: 2}
                          tokens, more);
 }
 
-// These two load a file without a state directory.
+// LoadNewRun and NewRun load a run file that has no state directory.
 absl::StatusOr<LoadedRun> LoadNewRun(const std::string& text) {
   FaultFileSystem fs;
   return ParseRunConfig(&fs, "run.yaml", text);
@@ -171,6 +172,15 @@ TEST_CASE("a key that is deleted returns to the run's own default") {
   CHECK(run.Restart(MinimalRun("eval: {tokens: 64}")).eval.tokens == 64);
   CHECK(run.Restart(MinimalRun("", 1'000'000'000)).eval.tokens ==
         run.began().eval.tokens);
+}
+
+TEST_CASE("an outer rate that the file sets later is not shown as auto") {
+  StartedRun run(MinimalRun());
+  CHECK_FALSE(absl::StrContains(PresetText(run.began()), "outer."));
+  const std::string text =
+      PresetText(run.Restart(MinimalRun("outer: {lr: 0.5}")));
+  CHECK(absl::StrContains(text, "outer.lr 0.5 instead of auto"));
+  CHECK_FALSE(absl::StrContains(text, "outer.momentum"));
 }
 
 TEST_CASE("a deleted key of keep gets its default, as any other does") {

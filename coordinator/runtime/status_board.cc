@@ -1,6 +1,8 @@
 #include "coordinator/runtime/status_board.h"
 
 #include <algorithm>
+#include <filesystem>
+#include <system_error>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -102,7 +104,20 @@ bool CarriesStatus(const State& state, const Fact& fact) {
          std::holds_alternative<RunFinished>(fact);
 }
 
-void LogEnding(const State& state, absl::Duration uptime) {
+// Without a flag, dilococtl would reach the run in ./state, which for a fork is
+// usually its trunk.
+std::string CredentialsFlag(const CoordinatorOptions& options) {
+  const std::filesystem::path dir =
+      std::filesystem::path(options.state_dir) / "operator";
+  std::error_code ignored;
+  if (!options.fs->Exists(dir.string()) ||
+      std::filesystem::equivalent(dir, "state/operator", ignored))
+    return "";
+  return absl::StrCat(" --credentials '", dir.string(), "'");
+}
+
+void LogEnding(const CoordinatorOptions& options, const State& state,
+               absl::Duration uptime) {
   std::string text = absl::StrCat(
       "the run ended ", FormatSeconds(absl::ToDoubleSeconds(uptime)),
       " after the coordinator's ", state.epoch > 1 ? "restart" : "start");
@@ -112,12 +127,12 @@ void LogEnding(const State& state, absl::Duration uptime) {
         losses->start, losses->best.value_or(losses->newest), losses->newest);
   }
   DILOCO_LOG(INFO) << text;
-  DILOCO_LOG(INFO)
-      << "write the model with `dilococtl export --out model`, and "
-         "then stop the coordinator with Ctrl-C"
-      << (state.finish_reason.starts_with("stopped")
-              ? "; `dilococtl resume` would continue the run"
-              : "");
+  DILOCO_LOG(INFO) << "write the model with `dilococtl export --out model"
+                   << CredentialsFlag(options)
+                   << "`, and then stop the coordinator with Ctrl-C"
+                   << (state.finish_reason.starts_with("stopped")
+                           ? "; `dilococtl resume` would continue the run"
+                           : "");
 }
 
 StatusReport JournalStatus(const CoordinatorOptions& options,
@@ -285,7 +300,7 @@ void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
     PauseAfterVoidRounds();
   }
   if (std::holds_alternative<RunFinished>(fact))
-    LogEnding(from_.sequencer.state(),
+    LogEnding(from_.run.options, from_.sequencer.state(),
               from_.sequencer.Now() - from_.run.started_at);
   EventReport event{applied.sequence, wall_time, applied.fact, std::nullopt};
   if (CarriesStatus(from_.sequencer.state(), applied.fact))

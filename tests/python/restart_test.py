@@ -143,6 +143,22 @@ class Restarts(unittest.TestCase):
             run.fork_ranks(rank_main, 0, 2)
             run.join_forks()
 
+    def test_an_extension_warms_up_a_scheduler_that_has_no_warm_up(self) -> None:
+        def rates_to_the_end(run: Run) -> list[float]:
+            model, rates = Net(), []
+            optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
+            with run.worker(model, optimizer) as worker:
+                schedule = diloco.scheduler(optimizer, worker, decay="constant")
+                for batch in worker.batches(data(0)):
+                    rates.append(round(schedule.get_last_lr()[0], 6))
+                    step(model, optimizer, batch)
+            return rates
+
+        with Run(Net(), rounds=1) as run:
+            self.assertEqual(rates_to_the_end(run), [0.01] * INTERVAL)
+            run.must("set", "train.tokens", str((INTERVAL + 40) * TOKENS))
+            self.assertEqual(rates_to_the_end(run), [0.005] + [0.01] * 39)
+
     def test_the_scheduler_follows_the_run_whoever_makes_the_steps(self):
         rates = []
         with Run(Net(), rounds=2) as run:

@@ -114,6 +114,7 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
   FileSystem* const fs = options.fs;
   const std::string& dir = config.state.dir;
   const std::string lock_path = JoinPath(dir, kLockName);
+  const bool is_new = !HasStarted(fs, dir);
   // Whatever fails here fails again below, and is reported there.
   const bool first = !fs->Exists(RunInputsDir(dir)) &&
                      fs->CreateDirs(dir).ok() && CheckMayGoOn(fs, dir).ok();
@@ -123,13 +124,18 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
       MarkTextDefaults(fs, dir).IgnoreError();
       MarkSiteValidation(fs, config).IgnoreError();
     }
-    if (lock.ok()) SaveRunInputs(fs, config).IgnoreError();
+    if (lock.ok() && !is_new) SaveRunInputs(fs, config).IgnoreError();
   }
-  // Without its defaults, a new run would pass for one of release 0.9.0.
-  const bool is_new = !HasStarted(fs, dir);
+  // Without the copies, a new run would lack its defaults and attachments, and
+  // its backups would lack the tokenizer.
   if (is_new && CheckMayGoOn(fs, dir).ok()) {
-    if (const auto lock = fs->Lock(lock_path); lock.ok())
-      RETURN_IF_ERROR(SaveDefaults(fs, config));
+    const auto lock = fs->Lock(lock_path);
+    const absl::Status saved =
+        lock.ok() ? SaveRunInputs(fs, config) : absl::OkStatus();
+    if (!saved.ok()) {
+      if (first) RemoveTree(fs, RunInputsDir(dir));
+      return WithContext(saved, "cannot copy the run's inputs to state.dir");
+    }
   }
   // The initial file's attachments exist as files only now.
   options.tokenizer_files.clear();

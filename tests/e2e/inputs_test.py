@@ -271,6 +271,16 @@ class Models(Case):
         for name in ("live", "restarted", "offline", "forked"):
             self.assertEqual(self.chat_files(name), expected, name)
 
+    def test_a_new_run_does_not_start_without_copies_of_its_inputs(self):
+        self.write("valid.bin", array.array("H", range(400)).tobytes())
+        self.settings["eval"] = {"shard": "valid.bin"}
+        self.write("state/inputs/eval", "A file is in the way.")
+        said = self.call([harness.COORDINATOR, "--config", self.cluster.write_run_file()], code=1)
+        self.assertIn("cannot copy the run's inputs", said)
+        (self.dir / "state/inputs/eval").unlink()
+        self.cluster.start_coordinator()
+        self.assertTrue((self.dir / "state/inputs/eval/valid.bin").exists())
+
     def test_automatic_exports_keep_templates_with_equal_content(self):
         self.start_from_base()
         self.write_chat_tokenizer()

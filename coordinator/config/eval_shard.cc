@@ -66,6 +66,14 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
                  manifest.has_value() ? kManifestName : " (eval.dtype)", "?",
                  advice.empty() ? "" : " Here ", advice);
   }
+  // The halves of wide ids pass for ids, so only a manifest overrules the scan.
+  if (scan.looks_wider && !manifest.has_value()) {
+    return Wrong(path, ": ", advice,
+                 scan.likely_width == 4
+                     ? "; if uint16 is right, state that with "
+                       "`dilococtl data index --dtype uint16`"
+                     : "");
+  }
   if (!advice.empty()) shard.warning = absl::StrCat(path, ": ", advice);
   shard.eval.shard_ids = tokens;
   if (large) {

@@ -146,7 +146,8 @@ class Ids(Case):
         ):
             ids.astype(written).tofile(self.dir / "a.bin")
             self.assertIn(advice, self.ctl(f"data inspect a.bin --dtype {read}"))
-        self.assertIn("int64", self.worker(f"train-local --data a.bin --dtype uint32 {TINY}"))
+        said = self.worker(f"train-local --data a.bin --dtype uint32 {TINY}", code=2)
+        self.assertIn("int64", said)
         np.save(self.dir / "a.npy", np.fromfile(self.dir / "a.bin", "int64"))
         self.assertIn("400 tokens of 8 bytes, ids 0 to 399", self.ctl("data inspect a.npy"))
 

@@ -24,6 +24,14 @@ absl::Status CheckIds(const TokenShard& shard, uint64_t vocab) {
             ? "; " + shard.file.WidthAdvice(scan, "dtype")
             : ": tokenize the text again with the run's tokenizer"));
   }
+  // The halves of wide ids pass for ids, so only a manifest overrules the scan.
+  if (scan.looks_wider && shard.tokenizer_size == 0) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        shard.path(), ": ", shard.file.WidthAdvice(scan, "dtype"),
+        scan.likely_width == 4 ? "; if uint16 is right, state that with "
+                                 "`dilococtl data index --dtype uint16`"
+                               : ""));
+  }
   WarnOfWidth(shard.file, scan);
   if (shard.tokenizer_size > 0 && shard.max_id >= shard.tokenizer_size) {
     DILOCO_LOG(WARNING) << "shard " << shard.path() << ": " << id

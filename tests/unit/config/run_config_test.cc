@@ -422,6 +422,16 @@ TEST_CASE(
   CHECK(absl::StartsWith(suspicious->warnings[0],
                          "conf/run.yaml:5:8: eval.shard: conf/val.bin: every "
                          "second id is 0 to 3"));
+  // Without a dataset.json that states the width, the shard is refused.
+  Put(&fs, "conf/wide.bin", wide);
+  const auto unlisted = [&](const char* keys) {
+    return ParseRunConfig(&fs, "conf/run.yaml",
+                          absl::StrReplaceAll(text, {{"val.bin", keys}}))
+        .status();
+  };
+  CHECK_THAT(std::string(unlisted("wide.bin").message()),
+             Catch::Contains("check eval.dtype (uint32 fits)"));
+  CHECK(unlisted("wide.bin, dtype: uint32").ok());
   // Its dataset.json knows.
   Put(&fs, "conf/dataset.json",
       absl::StrReplaceAll(manifest, {{"uint16", "uint32"}}));

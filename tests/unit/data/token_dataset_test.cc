@@ -172,13 +172,21 @@ TEST_CASE("C1.4 wide ids read as narrow ones are refused or named") {
   // says which setting to look at.
   REQUIRE_THAT(std::string(Open(path, 16, 1000).status().message()),
                Catch::Contains("check dtype"));
+  // It also refuses the file if the vocabulary has both halves of every id.
+  CHECK_THAT(std::string(Open(path, 16, 70'000).status().message()),
+             Catch::Contains(path) && Catch::Contains("check dtype") &&
+                 Catch::Contains("data index --dtype uint16"));
+  CHECK(Open(path, 16, 70'000, /*seed=*/1, TokenFormat::kUint32).ok());
+
+  DatasetManifest manifest;
+  manifest.vocab = 70'000;
+  manifest.shards = {ShardOf("wide.bin", 4000)};
+  dir.Write(kManifestName, ManifestToJson(manifest));
+  // A manifest that states uint16 leaves only a warning.
   CHECK_THAT(LoggedBy([&] { REQUIRE(Open(path, 16, 70'000).ok()); }),
              Catch::Contains(path) && Catch::Contains("check dtype"));
 
-  DatasetManifest manifest;
   manifest.dtype = TokenFormat::kUint32;
-  manifest.vocab = 70'000;
-  manifest.shards = {ShardOf("wide.bin", 4000)};
   dir.Write(kManifestName, ManifestToJson(manifest));
   // With one: as it states, whatever is said of others.
   for (const TokenFormat format :

@@ -67,9 +67,9 @@ void DeclareText(CLI::App& command, TextOptions& options, bool& json_lines) {
       "--field", options.field,
       "JSON field or table column to read, such as content or doc.text "
       "(default: text)");
-  command.add_option(
-      "--split", options.split,
-      "split to take from a directory or pattern, or all (default: train)");
+  command.add_option("--split", options.split,
+                     "split to take from a directory, pattern or list, or all "
+                     "(default: train)");
   command.add_option(
       "--subset", options.subset,
       "configuration of a dataset repository (default: its default)");
@@ -155,6 +155,9 @@ void DeclareTrainLocal(CLI::App& command, TrainLocalArguments& a) {
   AddList(command, "--data", a.data,
           "comma-separated token shards, which share each batch")
       ->required();
+  command.add_option(
+      "--split", a.split,
+      "split to take if --data has several, such as train, or all");
   AddCount(command, "--steps", a.run.steps, "optimiser steps", 1, kMaxSteps);
   command.add_option("--model", a.model, "model shape: tiny or small");
   AddCount(command, "--layers", a.layers,

@@ -9,6 +9,7 @@
 #include "common/corpus/source_checks.h"
 #include "common/corpus/validation.h"
 #include "common/data/npy_shard.h"
+#include "common/text/split_layout.h"
 #include "common/text/text_inputs.h"
 
 namespace diloco {
@@ -70,6 +71,7 @@ class RecipeMaker {
       InheritFraming(named.spec);
       RETURN_IF_ERROR(AddSource(named));
     }
+    if (!fresh_.empty()) RETURN_IF_ERROR(RefuseHeldOutEntries());
     recipe.even_draws = !request_.only_validation &&
                         (saved_.recipe.even_draws || !fresh_.empty());
     // The shards of a kept source depend on what is held out.
@@ -142,6 +144,16 @@ class RecipeMaker {
           return source.spec.bos == bos && !source.token_ids;
         }))
       spec.bos = bos;
+  }
+
+  // An entry that names its split has settled the matter for itself.
+  absl::Status RefuseHeldOutEntries() const {
+    std::vector<std::string> paths;
+    for (const NamedText& named : request_.texts) {
+      if (named.spec.split.empty() || named.spec.split == kTrainSplit)
+        paths.push_back(named.path);
+    }
+    return SelectListedPaths(std::move(paths), "").status();
   }
 
   void NoteNewFiles(const NamedText& named, const RecipeSource& pinned) {

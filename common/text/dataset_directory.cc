@@ -582,7 +582,7 @@ class DatasetFinder {
         place, " may mix splits: the names do not say whether to train on ",
         ListSome(layout.doubtful),
         ". Pass --split train to leave that out, or --split all to read every "
-        "file, or list the files to read"));
+        "file"));
   }
 
   // A folder of tables is read in one format, and one of records has no place

@@ -8,7 +8,9 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
+#include "common/base/utf8.h"
 #include "common/data/split_names.h"
+#include "common/text/dataset_directory.h"
 #include "common/text/file_kinds.h"
 
 namespace diloco {
@@ -56,7 +58,59 @@ SplitClue ClueOfPath(const std::string& path, size_t start) {
           SubjectOfName(stem.substr(0, stem.find("-of-0")))};
 }
 
+// Returns the split of each path that is plainly held out, and "" for the
+// others. All are "" if the list has no training data.
+std::vector<std::string> HeldOutSplitsOf(std::vector<std::string> paths) {
+  for (std::string& path : paths) {
+    std::ranges::replace(path, '*', '-');
+    if (path.ends_with('/')) path.pop_back();
+  }
+  const size_t start = SharedDirectoryOf(paths).size();
+  std::vector<SplitClue> clues;
+  std::set<std::string> trained;  // The subjects of the training paths.
+  bool names_training = false;
+  for (const std::string& path : paths) {
+    const SplitClue& clue = clues.emplace_back(ClueOfPath(path, start));
+    if (clue.split.empty() || clue.split == kTrainSplit)
+      trained.insert({clue.subject, std::string()});
+    names_training |= clue.split == kTrainSplit;
+  }
+  std::vector<std::string> splits;
+  for (const SplitClue& clue : clues) {
+    // A directory such as ~/dev counts only beside a training split.
+    const bool is_plain =
+        clue.split != kTrainSplit && trained.contains(clue.subject) &&
+        (names_training || SplitOfName(PlainNameOf(clue.path)) == clue.split) &&
+        (HasRecords(KindOfFile(clue.path)) || !IsSourceFile(clue.path));
+    splits.push_back(is_plain ? clue.split : "");
+  }
+  return splits;
+}
+
 }  // namespace
+
+absl::StatusOr<std::vector<std::string>> SelectListedPaths(
+    std::vector<std::string> paths, const std::string& split) {
+  const std::vector<std::string> splits = HeldOutSplitsOf(paths);
+  const std::string wanted = SplitOfKeyword(split);
+  std::vector<std::string> held_out;
+  std::vector<std::string> chosen;
+  for (size_t i = 0; i < paths.size(); ++i) {
+    if (!splits[i].empty()) held_out.push_back(paths[i]);
+    if (wanted == (splits[i].empty() ? kTrainSplit : splits[i]))
+      chosen.push_back(paths[i]);
+  }
+  if (held_out.empty() || split == kAllSplits) return paths;
+  if (!chosen.empty()) return chosen;
+  if (!split.empty()) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        ListSome(paths), ": none is in the split ", Printable(split)));
+  }
+  return absl::InvalidArgumentError(absl::StrCat(
+      ListSome(held_out),
+      ": named like a validation or test split, but listed with training "
+      "data. Leave that out, or pass --split all to read it too"));
+}
 
 SplitLayout JudgeSplitLayout(const std::vector<std::string>& paths) {
   const size_t start = SharedDirectoryOf(paths).size();

@@ -6,6 +6,8 @@
 #include <string>
 #include <vector>
 
+#include "absl/status/statusor.h"
+
 namespace diloco {
 
 struct SplitLayout {
@@ -17,6 +19,12 @@ struct SplitLayout {
 };
 
 SplitLayout JudgeSplitLayout(const std::vector<std::string>& paths);
+
+// A list may be a shell's expansion of a pattern. If `paths` has training data
+// beside paths that are plainly held out, this returns those of `split`, or
+// INVALID_ARGUMENT if `split` is empty. Any other list is returned whole.
+absl::StatusOr<std::vector<std::string>> SelectListedPaths(
+    std::vector<std::string> paths, const std::string& split);
 
 }  // namespace diloco
 

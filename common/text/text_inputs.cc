@@ -15,6 +15,7 @@
 #include "common/text/dataset_directory.h"
 #include "common/text/file_kinds.h"
 #include "common/text/secret_files.h"
+#include "common/text/split_layout.h"
 #include "common/text/text_source.h"
 
 namespace diloco {
@@ -53,9 +54,6 @@ void NoteShardSets(const std::vector<std::string>& files, bool whole,
 
 // A pattern, or the shell's expansion of one, may match more than was meant.
 void NoteSuspectNames(const std::vector<std::string>& named, InputNote note) {
-  if (const auto warning = HeldOutWarning(named); !warning.empty()) {
-    note(warning);
-  }
   NoteShardSets(named, /*whole=*/false, note);
   std::vector<std::string> strays;
   bool records = false;
@@ -136,14 +134,22 @@ absl::StatusOr<std::vector<std::string>> ExpandInput(FileSystem* fs,
 }  // namespace
 
 absl::StatusOr<std::vector<std::string>> FindTextInputs(
-    FileSystem* local, const std::string& list, const TextOptions& options,
+    FileSystem* local, const std::string& list, const TextOptions& given,
     InputNote note, DatasetView* view) {
+  const std::vector<std::string> all = SplitPaths(local, list);
+  ASSIGN_OR_RETURN(const std::vector<std::string> entries,
+                   SelectListedPaths(all, given.split));
+  const bool names_decide = entries.size() < all.size();
+  TextOptions options = given;
+  // A directory such as test/ has no such split inside it.
+  if (names_decide && SplitOfKeyword(given.split) != kTrainSplit)
+    options.split.clear();
   std::vector<std::string> files;
   std::vector<std::string>
       named;  // With patterns expanded, but not directories.
   bool has_directory = false;
   bool has_pattern = false;
-  for (std::string path : SplitPaths(local, list)) {
+  for (std::string path : entries) {
     std::unique_ptr<DatasetView> listed;
     DatasetView* hub = view;
     if (hub == nullptr && IsHubUrl(path)) {
@@ -181,13 +187,18 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
       named.insert(named.end(), matches.begin(), matches.end());
     }
   }
-  if (!has_directory &&
-      (!options.subset.empty() || (!has_pattern && !options.split.empty()))) {
+  const bool split_fits = options.split.empty() || has_pattern ||
+                          names_decide || options.split == kAllSplits;
+  if (!has_directory && (!options.subset.empty() || !split_fits)) {
     return absl::InvalidArgumentError(
         "--split and --subset choose among the files of a directory: name the "
         "dataset's directory, or omit them");
   }
   if (files.empty()) return absl::NotFoundError(list + kNoTextNote);
+  if (const auto warning = HeldOutWarning(named);
+      !warning.empty() && given.split.empty()) {
+    note(warning);
+  }
   NoteSuspectNames(named, note);
   std::set<std::string> seen;
   for (const std::string& path : files) {

@@ -22,12 +22,12 @@ inline constexpr char kTextInputsHelp[] =
 inline constexpr char kNoTextNote[] = ": contains no text";
 
 // `list` is separated by commas. Directories are read by FindDatasetFiles and
-// patterns by SelectMatchedFiles, and neither may take in a secret. Files are
-// taken as given. `note` is told of everything that is
+// patterns by SelectMatchedFiles, and neither may take in a secret. The list
+// itself goes through SelectListedPaths. `note` is told of everything that is
 // skipped or suspect. Returns NOT_FOUND if an entry does not exist or no file
 // is left. A caller that has a `view` of the hub URL saves a second listing.
 absl::StatusOr<std::vector<std::string>> FindTextInputs(
-    FileSystem* local, const std::string& list, const TextOptions& options,
+    FileSystem* local, const std::string& list, const TextOptions& given,
     absl::FunctionRef<void(const std::string&)> note,
     DatasetView* view = nullptr);
 

@@ -104,14 +104,36 @@ class Layouts(Case):
         )
         self.assertIn("books/test pilot.txt: named like a validation or test split", self.said)
 
+    def test_a_list_with_plain_splits_is_refused_until_settled(self):
+        self.put("d/test.jsonl", "d/train.jsonl", "e/train/a.jsonl", "e/val/a.jsonl")
+        both = "d/test.jsonl d/train.jsonl"
+        self.assertRegex(self.refusal(both), "d/test.jsonl: named like.*--split all")
+        self.assertEqual(self.files(f"{both} --split all"), both.split())
+        self.assertEqual(self.files(f"{both} --split train"), ["d/train.jsonl"])
+        self.assertIn("e/val/: named like", self.refusal("e/train/ e/val/"))
+        self.assertEqual(self.files("e/train e/val --split dev"), ["e/val/a.jsonl"])
+        for ordinary in ("d/dev-blog.jsonl d/news.jsonl", "dev/a.jsonl d/news.jsonl"):
+            self.put(*ordinary.split())
+            self.assertEqual(self.files(ordinary), ordinary.split())
+
+    def test_token_shards_of_several_splits_are_refused_until_settled(self):
+        for name in ("train", "val"):
+            self.write(f"t/web_{name}_0.bin", bytes([1, 0, 2, 0, 3, 0]) * 500)
+        local = "train-local --steps 1 --seq-len 16 --data t/web_train_0.bin t/web_val_0.bin"
+        self.assertIn("t/web_val_0.bin: named like", self.worker(local, code=2))
+        self.worker(f"{local} --split train")
+        index = "data index t --dtype uint16"
+        self.assertIn("--valid none", self.ctl(index, code=2))
+        self.ctl(f"{index} --valid none")
+
     def test_a_list_is_taken_as_given_but_checked(self):
-        names = ["d/load.py", "d/test.jsonl"]
+        names = ["d/load.py", "d/test-pilots.jsonl"]
         names += ["d/train-00000-of-00001.jsonl", "d/train-00000-of-00002.jsonl"]
         self.put(*names)
         self.assertEqual(self.files(",".join(names)), names)
-        for note in ("d/load.py: read as part", "d/test.jsonl: named like", "an earlier save"):
+        for note in ("d/load.py: read as part", "pilots.jsonl: named like", "an earlier save"):
             self.assertIn(note, self.said)
-        self.assertIn("name the dataset's directory", self.refusal("d/test.jsonl --split train"))
+        self.assertIn("name the dataset's directory", self.refusal(f"{names[1]} --split train"))
 
     def test_a_pattern_in_the_layout_of_the_hub_gives_one_split(self):
         self.put("d/Test.jsonl", "d/train.jsonl", "d/validation.jsonl")

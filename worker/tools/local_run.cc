@@ -11,7 +11,6 @@
 #include "common/base/median.h"
 #include "common/base/status_macros.h"
 #include "common/corpus/text_defaults.h"
-#include "common/data/split_names.h"
 #include "common/model/hf_directory.h"
 #include "common/model/initialiser.h"
 #include "common/model/tokenizer_files.h"
@@ -69,9 +68,6 @@ class LocalRun {
     RETURN_IF_ERROR(PrepareModel());
     RETURN_IF_ERROR(CheckTokenizerFiles(fs_, options_.tokenizer_files));
     tokenizers_ = TokenizersAmong(fs_, options_.tokenizer_files);
-    if (const auto warning = HeldOutWarning(options_.data); !warning.empty()) {
-      DILOCO_LOG(WARNING) << warning;
-    }
     // Not after hours of training.
     if (!options_.out.empty()) {
       RETURN_IF_ERROR(TryHfDirectory(fs_, options_.out, Contents()));

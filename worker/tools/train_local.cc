@@ -20,6 +20,7 @@
 #include "common/model/hf_directory.h"
 #include "common/model/shapes.h"
 #include "common/model/tokenizer_files.h"
+#include "common/text/split_layout.h"
 
 namespace diloco {
 namespace {
@@ -95,7 +96,9 @@ absl::Status Resolve(TrainLocalArguments& a) {
   if (bf16) a.run.train.precision = Precision::kBf16;
   ASSIGN_OR_RETURN(a.run.recompute,
                    IsSecond("recompute", a.recompute, "none", "full"));
-  a.run.data = SplitPaths(FileSystem::Posix(), a.data);
+  ASSIGN_OR_RETURN(
+      a.run.data,
+      SelectListedPaths(SplitPaths(FileSystem::Posix(), a.data), a.split));
   ASSIGN_OR_RETURN(a.run.init_dir,
                    LocateModel(FileSystem::Posix(), a.run.init_dir));
   ASSIGN_OR_RETURN(a.tokenizer,

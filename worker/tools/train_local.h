@@ -22,6 +22,7 @@ struct TrainLocalArguments {
   bool attention_bias = false;
   double z_loss = 0;
   std::string data;
+  std::string split;
   std::string dtype = "uint16";
   std::string optimizer = kDefaultOptimizer.name;
   std::string schedule = "wsd";

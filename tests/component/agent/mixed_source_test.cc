@@ -36,6 +36,17 @@ std::unique_ptr<BatchSource> Opened(const Weights& mixture,
   return *std::move(source);
 }
 
+TEST_CASE("a pattern of shards may not take in a validation shard") {
+  const TempDir dir;
+  Write(dir, "web_train_0.bin", 1, 10);
+  Write(dir, "web_val_0.bin", 2, 10);
+  const auto mixed = OpenShardSource(FileSystem::Posix(), dir.File("*.bin"),
+                                     TokenFormat::kUint16, "site-a");
+  CHECK_THAT(std::string(mixed.status().message()),
+             Catch::Contains("web_val_0.bin: named like"));
+  Opened({{dir.File("*_train_*.bin"), 1}});
+}
+
 TEST_CASE(
     "a worker draws from its sources by their shares, also after a start") {
   const TempDir dir;

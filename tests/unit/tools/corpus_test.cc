@@ -136,6 +136,17 @@ TEST_CASE_METHOD(Corpus, "invalid bytes in any file stop a new run") {
   CHECK(ParseRecipe(Make().json)->sources[0].strict);
 }
 
+TEST_CASE_METHOD(Corpus, "a test split is no entry of a run by accident") {
+  Put("test.txt", "one document that is longer than a sequence\n");
+  NamedText& test = request.texts.emplace_back();
+  test.spec.name = test.spec.path = test.path = dir.File("test.txt");
+  request.validation_tokens = 0;
+  CHECK_THAT(std::string(MakeRunText(fs, request).status().message()),
+             Catch::Contains("test.txt: named like"));
+  test.spec.split = "all";
+  CHECK(Make().recipe.sources.size() == 2);
+}
+
 TEST_CASE_METHOD(Corpus, "a run of an earlier format keeps its reading") {
   RunText old = Make();
   old.recipe.format_version = 1;

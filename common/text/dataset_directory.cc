@@ -11,6 +11,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
+#include "absl/strings/str_split.h"
 #include "common/base/json_text.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -478,8 +479,10 @@ class DatasetFinder {
            absl::StrCat(", not in the subset ", Printable(subset->name),
                         card.subsets.size() > 1 ? " (--subset chooses)" : ""),
            [&](const std::string& path) { return !listed.contains(path); });
-    ASSIGN_OR_RETURN(Paths files, TakeSplit(dir, splits));
+    ASSIGN_OR_RETURN(const Paths all, TakeSplit(dir, splits));
+    Paths files = all;
     KeepCommonestKind(files);
+    RETURN_IF_ERROR(RefuseSecondFormat(dir, all, files, /*repository=*/true));
     return files;
   }
 
@@ -586,12 +589,19 @@ class DatasetFinder {
   }
 
   // A folder of tables is read in one format, and one of records has no place
-  // for files of an unknown kind. A copy in another format is not data.
+  // for files of an unknown kind. A copy in another format is not data, and nor
+  // are a repository's archives and files of an unknown kind.
   absl::Status RefuseSecondFormat(const std::string& dir, const Paths& all,
-                                  const Paths& kept) const {
+                                  const Paths& kept, bool repository) const {
+    // Copies may lie in directories such as parquet/ and jsonl/.
     const auto stem = [](const std::string& path) {
+      Paths parts = absl::StrSplit(DirName(path), '/');
+      std::erase_if(parts, [](const std::string& part) {
+        return KindOfFile("a." + part) != FileKind::kUnknown;
+      });
       const std::string name = PlainNameOf(path);
-      return JoinPath(DirName(path), name.substr(0, name.rfind('.')));
+      parts.push_back(name.substr(0, name.rfind('.')));
+      return absl::StrJoin(parts, "/");
     };
     std::set<std::string> stems;
     for (const std::string& path : kept) stems.insert(stem(path));
@@ -600,6 +610,9 @@ class DatasetFinder {
         std::ssize(kept);
     Paths strays;
     for (const std::string& path : all) {
+      if (repository &&
+          (KindOfFile(path) < FileKind::kText || DescribesDataset(path)))
+        continue;
       const bool is_unknown = KindOfFile(path) == FileKind::kUnknown &&
                               absl::StrContains(PlainNameOf(path), '.');
       if ((!stems.contains(stem(path)) && !IsSupportFile(path)) ||
@@ -655,7 +668,7 @@ class DatasetFinder {
     }
     const Paths all = files;
     if (one_format) KeepCommonestKind(files);
-    if (!repository) RETURN_IF_ERROR(RefuseSecondFormat(dir, all, files));
+    RETURN_IF_ERROR(RefuseSecondFormat(dir, all, files, repository));
     return files;
   }
 

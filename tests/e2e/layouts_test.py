@@ -161,6 +161,13 @@ class Layouts(Case):
         self.assertRegex(self.refusal("e"), "mixes formats.*e/a.jsonl.bak")
         self.assertEqual(self.files("d/*"), ["d/a.parquet", "d/b.jsonl"])
 
+    def test_a_repository_leaves_out_a_second_format_only_if_it_is_a_copy(self):
+        self.put("d/parquet/a.parquet", "d/jsonl/a.jsonl", "d/banner.png")
+        self.write("d/README.md", "---\nlicense: mit\n---\n")
+        self.assertEqual(self.files("d"), ["d/parquet/a.parquet"])
+        self.put("d/parquet/b.parquet", "d/more.jsonl")
+        self.assertRegex(self.refusal("d"), "mixes formats.*d/more.jsonl")
+
     def test_secrets_are_read_only_if_they_are_named(self):
         key = "-----BEGIN " + "PRIVATE KEY-----\n" + "A" * 64
         for number, (name, content) in enumerate(

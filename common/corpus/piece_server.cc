@@ -138,8 +138,12 @@ class PieceServer::Cursor {
                             source_.spec.field, source_.token_ids, line);
     if (status.ok() || bad_records_ == kNotesOfAPiece) return;
     ++bad_records_;
-    options_.note(absl::StrCat(source_.spec.name, ": ", reader_->path(), ":",
-                               line, ": ", status.message()));
+    options_.note(absl::StrCat(
+        source_.spec.name, ": ", reader_->path(), ":", line, ": ",
+        status.message(),
+        source_.spec.skip_bad
+            ? "; left out"
+            : ". A restart applies `skip_bad`, but other options need a fork"));
   }
 
   const RecipeSource& source_;

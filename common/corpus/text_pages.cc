@@ -3,11 +3,14 @@
 #include <zstd.h>
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 #include <vector>
 
 #include "common/base/little_endian.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
+#include "common/text/passages.h"
 
 namespace diloco {
 namespace {
@@ -130,6 +133,13 @@ absl::Status PageWriter::AddDocument(DocumentRecord record, DocumentForm form,
   int flags = (token_ids ? kFlagIds : 0) | (record.null ? kFlagNull : 0) |
               (form == DocumentForm::kContinuous ? kFlagContinuous : 0) |
               (record.begins ? kFlagBegins : 0) | (record.ends ? kFlagEnds : 0);
+  // The good lines of a bad passage follow it, for a worker with `skip_bad`.
+  std::optional<DocumentRecord> rest;
+  if (form == DocumentForm::kContinuous &&
+      FindInvalidUtf8(record.content).has_value()) {
+    rest = record;
+    rest->content = WithoutInvalidLines(record.content, record.begins);
+  }
   absl::StatusOr<DocumentText> sent =
       token_ids ? IdBytesOf(std::move(record), form, field)
                 : TextOf(std::move(record), form, field, &line);
@@ -143,6 +153,8 @@ absl::Status PageWriter::AddDocument(DocumentRecord record, DocumentForm form,
   AppendLe<uint8_t>(&bytes_, static_cast<uint8_t>(flags));
   AppendLe<uint64_t>(&bytes_, line);
   AppendSized(&bytes_, sent->text);
+  if (uint64_t unused = 0; rest.has_value() && !rest->content.empty())
+    AddDocument(*std::move(rest), form, field, token_ids, unused).IgnoreError();
   return status;
 }
 

@@ -137,9 +137,15 @@ EncodedDocument DocumentEncoder::Encode(DocumentRecord record,
   document.line = record.line;
   document.null = record.null;
   document.stored = record.stored;
-  document.status = options_.token_ids
-                        ? CopyIds(std::move(record), form, &document)
-                        : EncodeRecord(std::move(record), form, &document);
+  // A passage loses only its bad lines, and has both an error and ids.
+  if (form == DocumentForm::kContinuous && options_.skip_bad) {
+    document.status = CheckDecoded(record, form, &document.line);
+    if (!document.status.ok())
+      record.content = WithoutInvalidLines(record.content, record.begins);
+  }
+  document.status.Update(
+      options_.token_ids ? CopyIds(std::move(record), form, &document)
+                         : EncodeRecord(std::move(record), form, &document));
   if (!options_.held_out.empty()) Withhold(&document);
   return document;
 }
@@ -248,7 +254,8 @@ absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,
   if (!document.status.ok()) {
     if (!options_.skip_bad) return WithContext(document.status, where());
     if (++skipped_ <= kNotes) note(document.status.message(), "left out");
-    return false;
+    if (document.form != DocumentForm::kContinuous || document.ids.empty())
+      return false;
   }
   if (document.ids.empty()) {
     if (!document.has_nul) {

@@ -26,7 +26,8 @@ std::string TroubleText(const absl::Status& status) {
   return Printable(WithTextKeys(status.message()).substr(0, 800)) +
          (absl::IsInvalidArgument(status)
               ? ". If only some records are bad, set `skip_bad` in data.text, "
-                "and restart the coordinator and the workers"
+                "and restart the coordinator and the workers. Another "
+                "`encoding` needs a fork"
               : "");
 }
 

@@ -95,6 +95,17 @@ TEST_CASE("passages have the tokens of the whole file") {
   }
 }
 
+TEST_CASE("a stray byte costs a continuous text only its line") {
+  const auto bytes =
+      OpenTokenizer(FileSystem::Posix(), kBytesTokenizer).value();
+  const std::string good =
+      RandomWords({"word", " ", "\n"}, kPassageBytes * 3 / 2, 3) + "\n";
+  EncodeOptions options;
+  options.skip_bad = true;
+  CHECK((EncodeInParts(*bytes, good + "caf\xE9 noir\n" + good, 2, options) ==
+         EncodeInParts(*bytes, good + good, 2)));
+}
+
 TEST_CASE("a continuous text resumes at any passage") {
   const std::string text =
       RandomWords({"word", " ", "\r\n"}, 5 * kPassageBytes, 2);

@@ -144,6 +144,14 @@ TEST_CASE_METHOD(ServedSource,
     Add("a.txt", text);
     CheckSameTokens({0});
   }
+  SECTION("continuous text with a bad line") {
+    source().strict = source().spec.skip_bad = true;
+    source().spec.documents = kContinuousText;
+    Add("a.txt", "one\ncaf\xE9\ntwo\n");
+    CheckSameTokens({0});
+    CHECK(absl::StrContains(received, "one\ntwo\n"));
+    CHECK(absl::StrContains(logged, "a.txt:2: not UTF-8 at byte 3"));
+  }
   SECTION("a piece that fills its page exactly") {
     // The heading takes 14 bytes, and the document 13 beside its text.
     Add("a.txt", std::string(kTextPageBytes - 14 - 13, 'a'));

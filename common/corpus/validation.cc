@@ -204,13 +204,19 @@ absl::Status ListOtherDocuments(const std::vector<TextPiece>& pieces,
                                 std::vector<uint64_t>& fingerprints) {
   constexpr size_t kMaxDocuments = 100'000;
   std::set<uint64_t> all(fingerprints.begin(), fingerprints.end());
+  size_t documents = 0;
   uint64_t bytes = 0;
   const auto has_room = [&] {
-    return all.size() < kMaxDocuments && bytes < kTextToSpreadOver;
+    return documents < kMaxDocuments && bytes < kTextToSpreadOver;
   };
   const auto add =
       [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
+    ++documents;
     all.insert(FingerprintOfIds(document.ids));
+    if (document.form == DocumentForm::kContinuous) {
+      const std::vector<uint64_t> more = FingerprintsOfPassage(document.ids);
+      all.insert(more.begin(), more.end());
+    }
     bytes += std::max(document.text_bytes, document.ids.size());
     return has_room();
   };

@@ -1,6 +1,7 @@
 #include "common/text/document_encoder.h"
 
 #include <algorithm>
+#include <iterator>
 #include <limits>
 #include <utility>
 
@@ -75,6 +76,30 @@ std::vector<TokenFinder::Token> EndMarkers(const Tokenizer& tokenizer,
   return markers;
 }
 
+// A shingle is a run of tokens that its own hash selects, about one in 64. A
+// copy of a text therefore has the same shingles, wherever it begins.
+constexpr size_t kShingleTokens = 64;
+struct Shingle {
+  size_t end;
+  uint64_t hash;
+};
+
+std::vector<Shingle> ShinglesOf(absl::Span<const int32_t> ids) {
+  constexpr uint64_t kBase = 0x9E3779B97F4A7C15;
+  uint64_t weight = 1;  // This is the factor of the token that leaves the run.
+  for (size_t i = 0; i < kShingleTokens; ++i) weight *= kBase;
+  std::vector<Shingle> shingles;
+  uint64_t hash = 0;
+  for (size_t i = 0; i < ids.size(); ++i) {
+    if (i >= kShingleTokens)
+      hash -= weight * static_cast<uint64_t>(ids[i - kShingleTokens]);
+    hash = (hash + static_cast<uint64_t>(ids[i])) * kBase;
+    if (i + 1 >= kShingleTokens && hash >> 58 == 1)
+      shingles.push_back({i + 1, hash});
+  }
+  return shingles;
+}
+
 }  // namespace
 
 absl::Status ResolveFraming(const Tokenizer& tokenizer, const Framing& framing,
@@ -115,6 +140,13 @@ std::vector<absl::Span<const int32_t>> EncodedDocument::Excerpts(
 uint64_t FingerprintOfIds(absl::Span<const int32_t> ids) {
   return Fingerprint(Sha256(absl::string_view(
       reinterpret_cast<const char*>(ids.data()), ids.size() * sizeof(ids[0]))));
+}
+
+std::vector<uint64_t> FingerprintsOfPassage(absl::Span<const int32_t> ids) {
+  std::vector<uint64_t> hashes;
+  std::ranges::transform(ShinglesOf(ids), std::back_inserter(hashes),
+                         &Shingle::hash);
+  return hashes;
 }
 
 DocumentEncoder::DocumentEncoder(const Tokenizer& tokenizer,
@@ -238,11 +270,28 @@ void DocumentEncoder::Withhold(EncodedDocument* document) const {
   constexpr int32_t kWithheld = -1;
   std::vector<int32_t>& ids = document->ids;
   document->is_held_out = is_held_out(ids);
+  std::vector<Shingle> shingles;
+  if (document->form == DocumentForm::kContinuous) shingles = ShinglesOf(ids);
   for (const auto excerpt : document->Excerpts(options_.excerpt_tokens)) {
     if (excerpt.size() < ids.size() && is_held_out(excerpt))
       std::fill_n(&ids[excerpt.data() - ids.data()], excerpt.size(), kWithheld);
   }
-  std::erase(ids, kWithheld);
+  // A copy reaches at most to the far ends of the neighbouring shingles.
+  for (size_t i = 0; i < shingles.size(); ++i) {
+    if (!std::ranges::binary_search(options_.held_out, shingles[i].hash))
+      continue;
+    const size_t begin = i > 0 ? shingles[i - 1].end - kShingleTokens : 0;
+    const size_t end =
+        i + 1 < shingles.size() ? shingles[i + 1].end : ids.size();
+    std::fill_n(&ids[begin], end - begin, kWithheld);
+  }
+  const auto is_withheld = [](int32_t id) { return id == kWithheld; };
+  // Without any ids, the document would count as blank.
+  if (!ids.empty() && std::ranges::all_of(ids, is_withheld)) {
+    document->is_held_out = true;
+  } else {
+    std::erase_if(ids, is_withheld);
+  }
 }
 
 absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,

@@ -70,6 +70,10 @@ struct EncodedDocument {
 };
 
 uint64_t FingerprintOfIds(absl::Span<const int32_t> ids);
+// Returns fingerprints for EncodeOptions::held_out by which a copy of `ids` is
+// found anywhere in continuous text. Recipes store them, so they must not
+// change.
+std::vector<uint64_t> FingerprintsOfPassage(absl::Span<const int32_t> ids);
 
 // Encode is thread-safe. The other methods take the documents in their order,
 // one call at a time.

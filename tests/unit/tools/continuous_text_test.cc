@@ -191,6 +191,20 @@ TEST_CASE_METHOD(Library, "validation withholds only excerpts of a few books") {
     CHECK(trained.find(held.substr(at, 64)) == std::string::npos);
 }
 
+TEST_CASE_METHOD(Library, "a copy of eval.text is found at any offset") {
+  Add("a", "continuous");
+  request.only_validation = true;
+  EncodeOptions options;
+  options.held_out = MakeRunText(fs, request).value().recipe.held_out;
+  const std::string copy = ReadFile(fs, dir.File("a/a.txt")).value();
+  const auto bytes = OpenTokenizer(fs, kBytesTokenizer).value();
+  CHECK(EncodeInParts(*bytes, copy, 1, options).empty());
+  const std::string own = RandomWords({"b", " ", "\n"}, 5001, 4);
+  const auto ids = EncodeInParts(*bytes, own + copy + own, 3, options);
+  CHECK(std::ranges::count(ids, 'a') == 0);
+  CHECK(ids.size() > 2 * own.size() - 1500);
+}
+
 TEST_CASE_METHOD(Library, "a fork validates the text that it adds") {
   Add("a", "paragraphs");
   const RunText trunk = MakeRunText(fs, request).value();

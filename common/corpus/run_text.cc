@@ -62,6 +62,11 @@ class RecipeMaker {
       ASSIGN_OR_RETURN(saved_, LoadRunText(fs_, request_.saved));
       separator_ = SeparatorToInherit(saved_.recipe, request_.tokenizer);
       if (saved_.recipe.tokenizer != recipe.tokenizer) saved_ = {};
+    } else if (!request_.saved_training.empty() &&
+               fs_->Exists(JoinPath(request_.saved_training, kRecipeName))) {
+      ASSIGN_OR_RETURN(const RunText training,
+                       LoadRunText(fs_, request_.saved_training));
+      separator_ = SeparatorToInherit(training.recipe, request_.tokenizer);
     } else if (!request_.is_chosen) {
       ASSIGN_OR_RETURN(const auto tokenizer,
                        OpenTokenizerFiles(request_.tokenizer, false));

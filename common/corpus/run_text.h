@@ -37,6 +37,8 @@ struct RunTextRequest {
   // The directory of SaveRunText. Its sources are used again if they are still
   // named, so a restart needs no hub, and a fork keeps its trunk's pieces.
   std::string saved;
+  // If nothing is saved yet, the texts saved here decide the separator.
+  std::string saved_training;
   TextNote note;
   bool uses_own_split = true;    // A dataset's validation split is preferred.
   bool only_validation = false;  // No worker trains on `texts`.

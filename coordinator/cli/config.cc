@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/edit_distance.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/run_text.h"
 #include "common/io/file_system.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/config_init.h"
@@ -87,6 +88,13 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
   }
   for (const std::string& warning : *start) {
     std::fprintf(stderr, "%s\n", warning.c_str());
+  }
+  // The coordinator would start, but its workers would wait for the text.
+  if (const auto& text = loaded.config.data.text;
+      text != nullptr && !CheckLocalText(FileSystem::Posix(), *text).ok()) {
+    return absl::InvalidArgumentError(invocation.positional[1] +
+                                      ": data.text is missing or has changed; "
+                                      "restore it, or name its new path");
   }
   if (const auto warning =
           WarningOfPasses(invocation.positional[1], loaded.config))

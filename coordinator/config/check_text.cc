@@ -118,6 +118,15 @@ absl::Status ResolveEvalText(const RunFile& file,
   request.only_validation = true;
   request.validation_tokens = ValidationTokens(eval);
   request.saved = SavedEvalTextDir(state_dir);
+  // A new validation text frames its documents as the training text does.
+  request.saved_training = SavedTextDir(state_dir);
+  const std::vector<NamedText>& training = file.config.data.texts;
+  if (!training.empty() &&
+      !file.fs->Exists(JoinPath(request.saved, kRecipeName))) {
+    TextSpec& spec = request.texts[0].spec;
+    if (spec.separator.empty()) spec.separator = training[0].spec.separator;
+    if (spec.bos == "auto") spec.bos = training[0].spec.bos;
+  }
   ASSIGN_OR_RETURN(eval.text,
                    MakeTextOfKey(file, kEvalTextKey, state_dir, request));
   if (!CheckLocalText(file.fs, *eval.text).ok())

@@ -211,6 +211,18 @@ class SiteLosses(unittest.TestCase):
             run.finish()
             self.assertFalse(set(shared) & set(run.trained(0).splitlines()))
 
+    def test_flags_say_how_a_site_reads_its_text(self):
+        with PrivateRun(workers=1, rounds=1) as run:
+            lines = "".join(f'{{"text": "caf\xe9 {i}"}}\n' for i in range(2000))
+            run.write("own/train.jsonl", lines.encode("cp1252") + b"broken\n")
+            run.write("own/holdout.jsonl", json_lines(["held out"]))
+            run.start_coordinator()
+            flags = ["--split", "train", "--encoding", "cp1252", "--skip-bad"]
+            run.start_worker(0, flags=["--text", run.path("own"), *flags])
+            run.finish()
+            self.assertIn("caf\xe9", run.trained(0))
+            self.assertNotIn("held out", run.trained(0))
+
     def test_a_site_trains_on_all_of_a_short_text(self):
         with PrivateRun(workers=1, rounds=1) as run:
             texts = documents("own", 6)

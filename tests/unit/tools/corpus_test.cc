@@ -175,6 +175,18 @@ TEST_CASE_METHOD(Corpus, "a new text leaves out the documents of eval.text") {
   CHECK(ParseRecipe(Make().json)->sources[0].held_out == request.held_out);
 }
 
+TEST_CASE_METHOD(Corpus, "a later eval.text has the run's separator") {
+  RunText training = Make();
+  training.recipe.sources[0].spec.separator = "<end>";
+  training.json = RecipeToJson(training.recipe);
+  REQUIRE(SaveRunText(fs, training, request.saved).ok());
+  request.saved_training = std::exchange(request.saved, dir.File("eval"));
+  request.only_validation = true;
+  // Bytes have no such token, so the error shows which one was chosen.
+  CHECK_THAT(std::string(MakeRunText(fs, request).status().message()),
+             Catch::Contains("--separator <end>"));
+}
+
 TEST_CASE_METHOD(Corpus, "a text is sized by its content, not by its name") {
   std::string content;
   for (int i = 0; i < 400'000; ++i)

@@ -104,6 +104,12 @@ class Job {
       if (fs_->Exists(InOut(kUnfinishedName))) {
         RETURN_IF_ERROR(fs_->Remove(InOut(kUnfinishedName)));
       }
+      if (state_.progress.documents == 0 && !options_.held_out.empty()) {
+        return absl::InvalidArgumentError(
+            options_.in[0] +
+            ": has no text beside the run's validation text, which is never "
+            "trained on; name another text");
+      }
       return absl::InvalidArgumentError(absl::StrCat(
           options_.in[0],
           options_.in.size() > 1

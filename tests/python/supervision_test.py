@@ -5,15 +5,19 @@ import logging
 import os
 import signal
 import subprocess
+import threading
 import time
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
 import torch.distributed as dist
 from support import ROOT, Net, Run, adam, children, data, diloco, hang, harness, step
 from two_layouts import start_job
+
+from diloco._base.pulse import Activity  # isort: skip
 
 TIMEOUT = 10
 
@@ -128,6 +132,35 @@ class Supervision(unittest.TestCase):
             run.ctl("stop")
             run.wait(lambda: run._forks[0].exitcode is not None, "the process ends")
             self.assertEqual(run._forks[0].exitcode, -signal.SIGKILL)
+
+    def test_a_wait_for_a_transfer_or_with_the_final_model_is_no_hang(self) -> None:
+        def shows_life(wait: Callable[[threading.Event], object], is_final: bool = False) -> bool:
+            activity, release = Activity(), threading.Event()
+            activity.has_final_model = is_final
+
+            def main() -> None:
+                with activity.waiting():  # This makes it the training thread.
+                    pass
+                wait(release)
+
+            thread = threading.Thread(target=main)
+            thread.start()
+            # The answer counts once the thread has come to rest.
+            answers: list[bool] = []
+            while len(answers) < 20 or len(set(answers[-20:])) > 1:
+                time.sleep(0.02)
+                answers.append(activity.has_advanced())
+            release.set()
+            thread.join()
+            return answers[-1]
+
+        def upload(release: threading.Event) -> None:
+            with ThreadPoolExecutor() as pool:
+                pool.submit(release.wait).result()
+
+        self.assertFalse(shows_life(threading.Event.wait))
+        self.assertTrue(shows_life(threading.Event.wait, is_final=True))
+        self.assertTrue(shows_life(upload))
 
     def test_sigterm_to_any_rank_ends_a_site_that_waits_for_the_run(self) -> None:
         def main() -> None:

@@ -8,8 +8,29 @@ import socket
 import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
+from types import FrameType
 
 _TICK_SECONDS = 0.2
+# A thread that sleeps in one of these packages waits for a program, a disk or the network.
+_TRANSFER_PACKAGES = frozenset(
+    ("subprocess", "selectors", "socket", "ssl", "shutil", "concurrent")
+    + ("huggingface_hub", "safetensors", "fsspec", "s3transfer")
+)
+
+
+def _waiting_package(frame: FrameType | None) -> str:
+    """Returns the package of the innermost call, or of the one that waits for another thread."""
+    while frame and frame.f_globals.get("__name__") == "threading":
+        frame = frame.f_back
+    return str(frame.f_globals.get("__name__")).partition(".")[0] if frame else ""
+
+
+def _kernel_report(thread: int, name: str) -> str:
+    try:
+        return Path(f"/proc/self/task/{thread}/{name}").read_text(errors="replace")
+    except OSError:
+        return ""
 
 
 class Activity:
@@ -24,13 +45,14 @@ class Activity:
         self.is_stopping = False
         self._has_waited = False
         self._is_excused = False
-        self._thread = threading.get_ident()
+        self.has_final_model = False  # The script may be saving it.
+        self._thread = threading.get_ident(), threading.get_native_id()
         self._place: tuple[int, int] | None = None
 
     @contextlib.contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds a wait for the bridge or for other ranks."""
-        self._thread = threading.get_ident()
+        self._thread = threading.get_ident(), threading.get_native_id()
         self.is_waiting = True
         self._has_waited = True
         try:
@@ -55,11 +77,20 @@ class Activity:
         return b"excused" if self._is_excused else b"busy"
 
     def has_advanced(self) -> bool:
-        """Returns whether the training thread is at another instruction than at the last call."""
-        frame = sys._current_frames().get(self._thread)
+        """Returns whether the training thread has moved on, or waits for other than its device."""
+        frame = sys._current_frames().get(self._thread[0])
         place = (id(frame.f_code), frame.f_lasti) if frame else None
         previous, self._place = self._place, place
-        return place != previous
+        return place != previous or self._waits_for_transfer(frame)
+
+    def _waits_for_transfer(self, frame: FrameType | None) -> bool:
+        """A save or an upload sleeps, whereas a thread that waits for a GPU usually spins."""
+        state = _kernel_report(self._thread[1], "stat").rpartition(") ")[2][:1]
+        if state == "R":
+            return False
+        if self.has_final_model or _waiting_package(frame) in _TRANSFER_PACKAGES:
+            return True
+        return state == "D" or _kernel_report(self._thread[1], "wchan") == "do_wait"
 
 
 def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]:

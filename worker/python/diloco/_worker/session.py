@@ -100,6 +100,7 @@ class Session:
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # This exchange has saved the state for a restart.
         self._hooks: Callable[[], None] | None = None
+        self._is_final = False  # The hooks are those of the run's last version.
         self._is_in_callback = False  # A hook or a task runs. It stays set if that raises.
         self._batch_tokens = 0
         self.may_exceed_batch = False  # Otherwise the first step with more tokens warns.
@@ -499,18 +500,22 @@ class Session:
         self._lineage, self.site = request["lineage"], Site(**request["site"])
         if self._joined:
             self._hooks = self.hooks_for(before, request["finished"])
+            self._is_final = request["finished"]
         else:
             self.position = request["position"]
 
     def _show(self, ranks: Ranks) -> Message:
         """Runs the due hooks on the global model, and returns the figures that they logged."""
+        ranks.activity.has_final_model = self._is_final
         if self._hooks:
             self._is_in_callback = True
             with ranks.activity.excused():
                 self._hooks()
             self.streams.synchronize()
             self._is_in_callback = False
-        return self._figures(*ranks.sum(self.figures.take_validation()))
+        sums = ranks.sum(self.figures.take_validation())  # Another rank may still be saving.
+        ranks.activity.has_final_model = False
+        return self._figures(*sums)
 
     def _start_bridge(self) -> Bridge:
         rank = 0 if self.ranks.size > 1 else None

@@ -277,8 +277,9 @@ void AccessControl::NoteWaiting(const std::string& name,
     if (!first) return;
   }
   DILOCO_LOG(WARNING) << name << " waits for your confirmation. Unless you "
-                      << "revoked or replaced it after the backup that was "
-                      << "restored, run `dilococtl confirm " << name << "`";
+                      << "revoked or replaced it after a restored backup, or "
+                      << "invited it only to a fork, run `dilococtl confirm "
+                      << name << "`";
 }
 
 absl::Status AccessControl::CheckSecret(const std::string& secret) const {
@@ -450,7 +451,6 @@ absl::StatusOr<std::set<std::string>> AccessControl::Confirm(
     const std::string& name) {
   MutexLock lock(&change_mu_);
   Registry changed = *registry();
-  if (!changed.restored) return std::set<std::string>();
   Registry all = RegistryWithCallers();
   std::set<std::string> waited = all.Confirm(name);
   changed.invitations = all.invitations;
@@ -483,9 +483,10 @@ std::shared_ptr<const Registry> AccessControl::registry() const {
 
 Registry AccessControl::RegistryWithCallers() const {
   Registry all = *registry();
+  const int64_t seconds = absl::ToUnixSeconds(now());
   MutexLock lock(&mu_);
   for (const auto& [name, seen] : waiting_) {
-    if (!all.restored || all.confirmed_names.contains(name)) continue;
+    if (!absl::IsUnavailable(all.Check(name, seen, seconds))) continue;
     const auto [entry, unknown] = all.identities.try_emplace(name, seen);
     Identity& known = entry->second;
     const bool newer =

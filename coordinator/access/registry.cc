@@ -19,12 +19,16 @@ absl::Status NeedsInvitation(const Parts&... parts) {
       parts..., "; ask the operator for a new token (dilococtl invite)"));
 }
 
+// In `confirmed_names`, this says that the operator has confirmed everyone.
+constexpr char kEveryName[] = "*";
+
 absl::Status NeedsConfirmation(const std::string& name) {
   return WithCause(
       Cause::kRecovering,
       absl::UnavailableError(absl::StrCat(
-          "the run was restored from a backup, and ", name,
-          " waits until the operator runs `dilococtl confirm ", name, "`")));
+          "the run was restored from a backup, or a fork issued this key, so ",
+          name, " waits until the operator runs `dilococtl confirm ", name,
+          "`")));
 }
 
 // The name or pool that `identity` was invited as. Null if the registry does
@@ -121,7 +125,7 @@ std::set<std::string> Registry::Confirm(const std::string& name) {
   }
   if (name.empty()) {
     restored = false;
-    confirmed_names.clear();
+    confirmed_names = {kEveryName};
   }
   return waited;
 }
@@ -242,7 +246,10 @@ absl::Status Registry::Check(const std::string& name, const Identity& presented,
     return NeedsInvitation("the certificate of ", name, " expired at ",
                            UtcText(absl::FromUnixSeconds(expires)));
   }
-  if (!restored) return absl::OkStatus();
+  // A fork shares the run's own CA. Its sites may move over, but nobody else.
+  if (!restored && (presented.issued == 0 || presented.role == "worker" ||
+                    confirmed_names.contains(kEveryName)))
+    return absl::OkStatus();
   const bool confirmed =
       found == identities.end()
           ? confirmed_names.contains(name)

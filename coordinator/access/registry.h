@@ -98,7 +98,8 @@ struct Registry {
   // own CA issued its certificate, or it enrolled after the backup that was
   // restored. An unknown key is accepted too if its certificate is newer than
   // all that the registry knows for the name, since it replaced them after such
-  // a backup. While `restored` is set, both need confirmation.
+  // a backup. Both need confirmation while `restored` is set, and so does a
+  // key of the run's own CA that is not a worker's.
   absl::Status Check(const std::string& name, const Identity& presented,
                      int64_t now) const;
 };

@@ -47,6 +47,8 @@ class SecureServer {
     config.tls = TlsMode::kAuto;
     access = Open().value();
     REQUIRE(access->SetListenAddress("127.0.0.1:1").ok());
+    // The tests issue certificates that the registry does not know.
+    REQUIRE(access->Confirm("").ok());
     ca = OpenAuthority(config, dir.File("state/security"), access->now())
              .value()
              .ca;
@@ -304,6 +306,24 @@ TEST_CASE_METHOD(SecureServer, "a restored run admits only what is confirmed") {
   CHECK(check(kept).ok());
   CHECK(Enrol(token).ok());
   CHECK(absl::IsPermissionDenied(check(late)));
+}
+
+TEST_CASE_METHOD(SecureServer, "a person whom a fork has invited must wait") {
+  server.reset();
+  access.reset();
+  REQUIRE(WriteRegistry(dir.File("state/security/registry.json"), {}).ok());
+  access = Open().value();
+  const auto check = [&](const CertifiedKey& key) {
+    return access->Authorise(access->Identify(key.chain).value(), "Renew");
+  };
+  CHECK(check(Issue(&ca, "site", "worker")).ok());
+  const CertifiedKey guest = Issue(&ca, "guest", "operator");
+  const CertifiedKey viewer = Issue(&ca, "viewer", "viewer");
+  CHECK(absl::IsUnavailable(check(guest)));
+  CHECK(absl::IsUnavailable(check(viewer)));
+  REQUIRE(access->Confirm("guest").ok());
+  CHECK(check(guest).ok());
+  CHECK(absl::IsUnavailable(check(viewer)));
 }
 
 TEST_CASE_METHOD(SecureServer, "a renewed certificate keeps its start") {

@@ -1,11 +1,13 @@
 #include "coordinator/offline/access_copy.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/environment.h"
 #include "common/base/ids.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/security/credentials.h"
 #include "coordinator/access/recovery_key.h"
@@ -31,15 +33,37 @@ absl::StatusOr<FileContents> ReadFolder(FileSystem* fs, const std::string& dir,
   return files;
 }
 
-// A registry never forgets an invitation, so a later one has them all.
-absl::Status CheckIsLater(const std::string& current, const std::string& dir) {
+// Returns nothing if the registry in `dir` is damaged or missing. That is safe,
+// because everyone then waits for confirmation.
+absl::StatusOr<std::optional<Registry>> ReadUnlessLost(const std::string& dir) {
+  absl::StatusOr<Registry> registry =
+      ReadRegistry(JoinPath(dir, kRegistryFile));
+  if (registry.ok()) return std::optional<Registry>(*std::move(registry));
+  if (!absl::IsDataLoss(registry.status()) &&
+      !absl::IsNotFound(registry.status()))
+    return registry.status();
+  DILOCO_LOG(WARNING) << JoinPath(dir, kRegistryFile)
+                      << " is damaged or missing, so its tokens and "
+                         "revocations are lost";
+  return std::optional<Registry>();
+}
+
+// Returns whether `current` knows the revocations since `dir` was copied, and
+// fails if it is no later state of that run. A registry never forgets an
+// invitation, so a later one has them all.
+absl::StatusOr<bool> KnowsRevocations(const std::string& current,
+                                      const std::string& dir) {
   FileSystem* const fs = FileSystem::Posix();
   if (fs->Exists(JoinPath(current, kBackupMark))) {
     return absl::InvalidArgumentError(
         current + " is a backup, which cannot know later revocations");
   }
-  ASSIGN_OR_RETURN(const Registry later,
-                   ReadRegistry(JoinPath(current, kRegistryFile)));
+  if (!fs->Exists(JoinPath(current, "security"))) {
+    return absl::InvalidArgumentError(
+        current + " is not the state directory of a run with TLS");
+  }
+  ASSIGN_OR_RETURN(const std::optional<Registry> later,
+                   ReadUnlessLost(current));
   const Registry earlier =
       ReadRegistry(JoinPath(dir, kRegistryFile)).value_or(Registry());
   const auto ca = [fs](const std::string& of) {
@@ -47,9 +71,9 @@ absl::Status CheckIsLater(const std::string& current, const std::string& dir) {
   };
   if (ca(current) == ca(dir) &&
       std::ranges::all_of(earlier.invitations, [&later](const auto& entry) {
-        return later.invitations.contains(entry.first);
+        return !later.has_value() || later->invitations.contains(entry.first);
       }))
-    return absl::OkStatus();
+    return later.has_value();
   return absl::InvalidArgumentError(absl::StrCat(
       current, " has another CA than ", dir, ", or is older than it"));
 }
@@ -95,11 +119,17 @@ absl::StatusOr<AccessCopy> AccessCopy::Read(const Source& source) {
   ASSIGN_OR_RETURN(const std::string recovery_key,
                    FindRecoveryKey(source.recovery_key_dir));
   RETURN_IF_ERROR(copy.Add(source.dir, recovery_key));
+  bool knows_revocations = false;
   if (!source.current.empty()) {
-    RETURN_IF_ERROR(CheckIsLater(source.current, source.dir));
+    ASSIGN_OR_RETURN(knows_revocations,
+                     KnowsRevocations(source.current, source.dir));
     RETURN_IF_ERROR(copy.Add(source.current, recovery_key));
     ASSIGN_OR_RETURN(FileContents credentials,
                      ReadFolder(fs, source.current, kLocalOperator));
+    // Until the new coordinator has written its own address, a command that is
+    // meant for it must not reach the old one.
+    if (!credentials.empty())
+      credentials[JoinPath(kLocalOperator, "coordinator")] = "127.0.0.1:0\n";
     copy.files_.merge(credentials);
   }
   if (source.keep_recovery_key && !recovery_key.empty() &&
@@ -107,9 +137,17 @@ absl::StatusOr<AccessCopy> AccessCopy::Read(const Source& source) {
     copy.files_[kRecoveryKeyFile] = ToHex(recovery_key) + "\n";
   const bool has_ca = copy.files_.contains(kCaCertificateFile);
   copy.needs_new_ca_ = has_ca && !copy.files_.contains(kCaKeyFile);
-  if (copy.needs_new_ca_ || !source.current.empty()) return copy;
-  ASSIGN_OR_RETURN(const Registry registry,
-                   ReadRegistry(JoinPath(source.dir, kRegistryFile)));
+  if (copy.needs_new_ca_ || knows_revocations) return copy;
+  std::optional<Registry> stored;
+  if (source.dir != source.current) {
+    ASSIGN_OR_RETURN(stored, ReadUnlessLost(source.dir));
+  }
+  const Registry registry = stored.value_or(Registry());
+  copy.files_.erase(kRegistryFile);
+  if (stored.has_value()) {
+    ASSIGN_OR_RETURN(copy.files_[kRegistryFile],
+                     ReadFile(fs, JoinPath(source.dir, kRegistryFile)));
+  }
   if (has_ca && !source.confirmed.empty()) {
     return absl::InvalidArgumentError(
         "--confirm is for `tls: files`; start this run, and then use dilococtl "
@@ -129,7 +167,10 @@ absl::Status AccessCopy::WriteTo(const std::string& state_dir) const {
   if (needs_new_ca_) RETURN_IF_ERROR(ReplaceKeys(state_dir));
   if (confirmed_.has_value()) {
     const std::string path = JoinPath(state_dir, kRegistryFile);
-    ASSIGN_OR_RETURN(Registry registry, ReadRegistry(path));
+    Registry registry;
+    if (files_.contains(kRegistryFile)) {
+      ASSIGN_OR_RETURN(registry, ReadRegistry(path));
+    }
     registry.AwaitConfirmation();
     for (const std::string& name : *confirmed_) {
       registry.Confirm(name);

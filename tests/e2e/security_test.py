@@ -278,6 +278,8 @@ class Security(unittest.TestCase):
             self.assertIn("not this run's", restore(key="0" * 64).stderr)
             self.assertFalse(Path(state).exists())
 
+            self.assertEqual(restore("--access-from", old).returncode, 0)
+            self.assertEqual(Path(state, "operator/coordinator").read_text(), "127.0.0.1:0\n")
             serve_restored("--access-from", old)
             self.assertEqual([call(name) for name in names], [0, 3, 3])
             self.assertEqual(call("kept", "stop"), 3)
@@ -289,6 +291,15 @@ class Security(unittest.TestCase):
             self.assertIn("new CA", serve_restored())
             self.assertEqual(cluster.ctl("status").returncode, 0)
             self.assertNotEqual(call("kept"), 0)
+
+            # A damaged registry gives way to the backup's, or else to an empty one.
+            for damaged, gone in ((old, 3), (backup, 75)):
+                registry = Path(damaged, "security/registry.json")
+                intact = registry.read_text()
+                registry.write_text("{")
+                self.assertIn("revocations are lost", serve_restored("--access-from", old))
+                self.assertEqual([call(name) for name in names], [75, gone, 75])
+            registry.write_text(intact)
 
             # Earlier releases backed up the keys in the clear.
             for name in ("ca.key", "fencing.key"):

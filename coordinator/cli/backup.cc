@@ -12,6 +12,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/progress.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/offline/in_store/store_backup.h"
@@ -29,6 +30,7 @@ absl::StatusOr<RunCopy> BackUpSource(const RunSource& source,
   if (source.store() != nullptr
           ? !Env(kRecoveryKeyVariable).empty()
           : !fs->Exists(JoinPath(source.dir(), kBackupMark))) {
+    const KeepOwner owner(source.dir());
     if (const absl::Status keys = EncryptKeys(source.dir()); !keys.ok()) {
       DILOCO_LOG(WARNING) << "cannot encrypt the run's keys: "
                           << keys.message();

@@ -114,6 +114,8 @@ class Tools(store_run.StoreTest):
             for name in ("ca.key", "fencing.key"):
                 secret = Path(run.path("state/security", name)).read_bytes()
                 self.assertFalse(any(secret in content for content in stored + copied), name)
+            local = [*Path(run.path("state")).rglob("*"), Path(backup), *Path(backup).rglob("*")]
+            self.assertEqual([path for path in local if path.stat().st_mode & 0o077], [])
             self.assert_refused(run.tool("restore", backup, "--out", run.path("x")), 1, "--config")
             restore = ("restore", backup, "--config", file)
             self.assert_refused(run.tool(*restore), 1, "empty prefix")

@@ -6,6 +6,7 @@ import stat
 import unittest
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 from coordinator_test import coordinator, train
 from support import harness
@@ -46,6 +47,8 @@ def loosen(*roots: str | Path) -> None:
 class Permissions(unittest.TestCase):
     def setUp(self) -> None:
         self.enterContext(umask(0o022))
+        # The runs then write recovery keys of their own.
+        self.enterContext(mock.patch.dict(os.environ, DILOCO_RECOVERY_KEY=""))
         change = {
             "data": {"text": "given/public.txt"},
             "eval": {"every": "1 round", "tokens": 400},
@@ -106,7 +109,7 @@ class Permissions(unittest.TestCase):
         self.ctl("refold --config run.yaml --round 2 --without worker-1 --out models/refolded")
         self.ctl("history state --tensorboard board")
         self.ctl("backup state --out backup")
-        self.ctl("restore backup --out restored")
+        self.ctl("restore backup --out restored --access-from state")
         self.ctl("rollback restored --to 0")
         self.ctl("fork state --at 0 --config fork.yaml")
 

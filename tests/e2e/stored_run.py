@@ -77,9 +77,11 @@ class TlsRun(StoredRun):
     """Its certificates are signed again with today's date, so that a stored run never expires.
     Keys, names, extensions and the registry stay as the release wrote them."""
 
+    authority = "state/security"
+
     def __init__(self, source):
         super().__init__(source)
-        ca, key = (Path(self.dir, "state/security", name) for name in ("ca.crt", "ca.key"))
+        ca, key = (Path(self.dir, self.authority, name) for name in ("ca.crt", "ca.key"))
         if ca.exists():
             openssl("x509", "-in", ca, "-key", key, "-out", ca)
         request, keep = self.path("request"), "-copy_extensions=copyall"
@@ -157,6 +159,22 @@ class BucketRun(StoredRun):
                 archive.writestr(key.removeprefix("genesis/"), self.server.get(key))
 
 
+class TlsBucketRun(TlsRun, BucketRun):
+    """The store's CA cannot be signed again, so it lasts a century. `authority` has a copy."""
+
+    authority = "authority"
+
+    def create_authority(self):
+        own = Path(self.path(self.authority))
+        own.mkdir()
+        key = "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"
+        files = "-keyout", own / "ca.key", "-out", own / "ca.crt"
+        openssl("req", "-x509", "-subj", "/CN=DiLoCo CA", "-days", "36500", *key, *files)
+        shutil.copytree(own, self.path("state/security"))
+        registry = {"format": 1, "invitations": {}, "identities": {}}
+        Path(self.path("state/security/registry.json")).write_text(json.dumps(registry))
+
+
 def openssl(*arguments):
     done = harness.run(["openssl", *arguments])
     assert done.returncode == 0, done.stderr
@@ -168,6 +186,7 @@ KINDS = {
     "init": TlsRun,
     "tensors": TensorsRun,
     "store": BucketRun,
+    "tls_store": TlsBucketRun,
     "fast_tensors": DeepTensorsRun,
     "fast_store": BucketRun,
     "transformers": StockModelRun,

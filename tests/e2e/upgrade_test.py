@@ -4,6 +4,7 @@ Every default of the coordinator here differs from the product's, so each run mu
 """
 
 import json
+import shutil
 import unittest
 from pathlib import Path
 
@@ -78,6 +79,22 @@ class Upgrade(unittest.TestCase):
 
     def test_a_store_run_whose_packs_replace_its_objects(self):
         self.resume(RUNS / "15600ba/store")
+
+    def test_store_runs_with_tls_keep_their_identities_and_no_key_in_the_clear(self):
+        sources = sorted(RUNS.glob("*/tls_store"))
+        self.assertIn(RUNS / "0425dbf7/tls_store", sources)  # Its keys are in the clear.
+        for source in sources:
+            with self.subTest(source.parent.name), open_run(source) as run:
+                for _ in range(2):  # The second start has only the encrypted keys.
+                    shutil.rmtree(run.path("state"), ignore_errors=True)
+                    run.start_coordinator()
+                    self.assertIn("was revoked", run.ctl("status", credentials="revoked").stderr)
+                    self.assertEqual(run.coordinator.terminate(), 0)
+                    stored = [run.server.get(key) for key in run.server.keys("genesis/")]
+                    for name in ("ca.key", "fencing.key"):
+                        secret = Path(run.path("state/security", name)).read_bytes()
+                        self.assertFalse(any(secret in content for content in stored), name)
+                self.resume(source)
 
     def test_a_mixture_that_may_have_changed_with_the_upgrade_is_reported(self):
         with open_run(RUNS / "f32423b/diloco") as run:

@@ -72,6 +72,12 @@ STORE = RUN_FILE.replace("layers: 2", "layers: 1") + DILOCO
 STORE_COMMITS = 120
 STAGES = RUN_FILE.replace("76800", "12800") + DILOCO + "eval: {sets: {genesis: data/valid.bin}}\n"
 TLS = DILOCO + "security: {tls: auto}\n"
+TLS_STORE = (
+    STORE.replace(
+        "{seq_len: 32}", "{seq_len: 32, text: {path: data/genesis.txt, documents: lines}}"
+    )
+    + "security: {tls: auto}\n"
+)
 TENSORS = """\
 run: {name: genesis, seed: 1}
 model: {from: initial.safetensors}
@@ -322,6 +328,9 @@ def compress_directories(out):
 def train_three_rounds(run, out):
     if out.name == "tls":
         enrol(run)
+    elif out.name == "tls_store":
+        run.create_authority()
+        enrol(run)
     elif out.name == "stages":
         begin_a_later_stage(run, out)
     elif out.name == "store":
@@ -383,6 +392,7 @@ def main():
         "islands": (ISLANDS, OWN_SHARD, stop_with_updates_pending),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
+        "tls_store": (TLS_STORE, WITHOUT_DATA, stop_and_lose_the_disk),
         "stages": (STAGES, OWN_SHARD, stop_gracefully),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
         "fast": (FAST, OWN_SHARD, stop_in_mid_sync),

@@ -218,6 +218,17 @@ TEST_CASE("a run whose hosts are all local listens on loopback") {
   CHECK(control("127.example.org") == "0.0.0.0:7600");
 }
 
+TEST_CASE("a run of release 0.9.0 stays on all interfaces for localhost") {
+  const std::string text =
+      MinimalRun("security: {tls: auto, hosts: [localhost]}");
+  StartedRun run(text);
+  CHECK(run.Restart(text).listen.control == "127.0.0.1:7600");
+  run.ForgetDefaults();
+  CHECK(run.Restart(text).listen.control == "0.0.0.0:7600");
+  // The run has now stored that default.
+  CHECK(run.Restart(text).listen.control == "0.0.0.0:7600");
+}
+
 TEST_CASE("a first start that failed leaves no defaults behind") {
   StartedRun run(MinimalRun("sync: {preset: diloco}"), /*has_record=*/false);
   if (GENERATE(false, true)) run.ForgetDefaults();

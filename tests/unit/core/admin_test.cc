@@ -42,8 +42,10 @@ TEST_CASE("stop ends the run after the open round, or a later one") {
   run.Join("b");
   StopEvent stop;
   stop.reason = "enough";
+  REQUIRE_FALSE(run.View("a").stopping);
   SECTION("the open one") {
     REQUIRE(run.Do(stop).status.ok());
+    REQUIRE(run.View("a").stopping);
     REQUIRE(run.Do(stop).facts.empty());
     REQUIRE_FALSE(run.state.finished);
     REQUIRE(run.View("a").notice ==
@@ -52,10 +54,12 @@ TEST_CASE("stop ends the run after the open round, or a later one") {
   SECTION("a later one") {
     stop.after_round = 2;
     REQUIRE(run.Do(stop).status.ok());
+    REQUIRE_FALSE(run.View("a").stopping);
     run.Deliver("a");
     run.Deliver("b");
     run.Fold();
     REQUIRE(run.open());
+    REQUIRE(run.View("a").stopping);
     stop.after_round = 1;
     REQUIRE(run.Do(stop).status.code() == Code::kInvalidArgument);
   }

@@ -65,6 +65,11 @@ absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
         absl::StrCat("previous_session must be empty or ", kSessionBytes,
                      " bytes, got ", request.previous_session().size()));
   }
+  constexpr size_t kMaxDigestBytes = 64;  // The journal stores the digest.
+  if (request.data_digest().size() > kMaxDigestBytes) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "data_digest must have at most ", kMaxDigestBytes, " bytes"));
+  }
   JoinEvent event;
   RETURN_IF_ERROR(FromWire(request, &event));
   event.peer = PeerAddress(peer);

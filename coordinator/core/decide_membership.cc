@@ -165,11 +165,6 @@ bool DrawsOnlyFrom(const DataStage& a, const DataStage& b) {
   });
 }
 
-std::string RowsOf(const Draft& draft, const std::string& worker) {
-  const auto heard = draft.soft().workers.find(worker);
-  return heard == draft.soft().workers.end() ? "" : heard->second.data_digest;
-}
-
 const DataStage* StageOfWorker(const WorkerState* worker) {
   return worker == nullptr || worker->stages.empty() ? nullptr
                                                      : &worker->stages.back();
@@ -194,7 +189,7 @@ absl::Status CheckDataIsFree(const Draft& draft, const std::string& worker,
           " would repeat it. Give each site its own --text or --shard. To have "
           "the run divide one text among its sites, name that in data.text"));
     }
-    if (rows.empty() || rows != RowsOf(draft, name)) continue;
+    if (rows.empty() || rows != other.data_digest) continue;
     // A loop takes longer than this to start, so it is no replacement.
     const bool is_beating = draft.now() - LastHeard(draft.soft(), name) <
                             BeatInterval(draft.policy());
@@ -290,6 +285,7 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
   joined.fresh = event.fresh;
   joined.peer = event.peer;
   joined.files = std::move(files);
+  joined.data_digest = event.data_digest;
   if (worker != nullptr && HoldsToken(draft, *worker, event)) {
     joined.previous_session = event.previous_session;
   }
@@ -363,8 +359,8 @@ void LoseSilentWorkers(Draft& draft) {
 absl::Status TakeBack(Draft& draft, const std::string& worker) {
   const WorkerState& known = draft.state().workers.at(worker);
   if (known.membership != Membership::kLost) return absl::OkStatus();
-  const absl::Status is_free = CheckDataIsFree(
-      draft, worker, StageOfWorker(&known), RowsOf(draft, worker));
+  const absl::Status is_free =
+      CheckDataIsFree(draft, worker, StageOfWorker(&known), known.data_digest);
   if (!is_free.ok()) return absl::FailedPreconditionError(is_free.message());
   draft.Say(absl::StrCat("worker ", worker, " is back"));
   draft.Add(WorkerReturned{worker});

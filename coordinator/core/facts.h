@@ -168,6 +168,7 @@ struct WorkerJoined {
   std::vector<uint32_t> files = {};
   // This is present if the worker's own data is new or has changed.
   std::optional<DataStage> stage = {};
+  std::string data_digest = {};  // As in JoinCall.
   friend bool operator==(const WorkerJoined&, const WorkerJoined&) = default;
 };
 

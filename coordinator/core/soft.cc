@@ -31,7 +31,6 @@ struct Hear {
   }
 
   void operator()(const JoinEvent& event) {
-    soft.workers[event.worker].data_digest = event.data_digest;
     soft.workers[event.worker].last_heard = now;
   }
   void operator()(const BeatEvent& event) {

@@ -24,8 +24,7 @@ struct Soft {
     double overhead_seconds = 0;
     // A call came under the newest session, so its Join's reply was not lost.
     bool session_used = false;
-    bool probed = false;           // In that session.
-    std::string data_digest = {};  // As in its last join since this start.
+    bool probed = false;  // In that session.
     // So, and neither its probe nor an update has come.
     bool starts_cold = false;
     std::map<uint32_t, WindowReport> windows;  // By fragment.

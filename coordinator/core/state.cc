@@ -119,6 +119,7 @@ struct Apply {
     worker.previous_session = fact.previous_session;
     worker.session = fact.session;
     worker.attempt = fact.attempt;
+    worker.data_digest = fact.data_digest;
     if (fact.previous_session.empty() && !fact.attempt.empty()) {
       std::vector<std::string>& blank = worker.blank_attempts;
       blank.push_back(fact.attempt);

@@ -69,6 +69,7 @@ struct WorkerState {
   // So many rounds of fragment 0 in a row were aggregated without it.
   uint64_t rounds_missed = 0;
   std::optional<SiteCurve> validation;  // On the site's own data.
+  std::string data_digest;              // As in its last join.
 
   friend bool operator==(const WorkerState&, const WorkerState&) = default;
 };

@@ -96,7 +96,7 @@ DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
               expected_workers, keep_every, keep_free_bytes, keep_last);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
-              peer, previous_session, files, stage);
+              peer, previous_session, files, stage, data_digest);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);
 DILOCO_RECORD(WorkerDeparted, worker_departed, worker, departure, reason);
 DILOCO_RECORD(DrainRequested, drain_requested, worker);

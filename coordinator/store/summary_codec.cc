@@ -44,7 +44,8 @@ DILOCO_MEMBERS(GuardState, vocab, expected_workers, workers, texts, first_loss,
 DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,
-               departed_at, data, stages, rounds_missed, validation)
+               departed_at, data, stages, rounds_missed, validation,
+               data_digest)
 DILOCO_MEMBERS(KeptModels, every, last, lasting, moving, rounds, best)
 DILOCO_MEMBERS(KeptModel, model, reasons)
 DILOCO_MEMBERS(ModelVersion, version, fragments, round)

@@ -38,6 +38,8 @@ TEST_CASE("a second worker on the same rows is refused while the first runs") {
     return run.Do(event).status;
   };
   REQUIRE(join("a", "rows").ok());
+  // The journal has the digest, so a restarted coordinator knows it too.
+  CHECK(run.state.workers.at("a").data_digest == "rows");
   const absl::Status refusal = join("b", "rows");
   CHECK(refusal.code() == Code::kFailedPrecondition);
   CHECK(Contains(refusal, "worker a already trains on the same rows"));

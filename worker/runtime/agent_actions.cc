@@ -134,10 +134,13 @@ absl::Status Agent::Merge(const Action& action, Instant begin) {
   if (!EndsSync(s_, action.fragment, round)) return absl::OkStatus();
   const double stalled = absl::ToDoubleSeconds(std::exchange(stalled_, {}));
   if (s_.joined.settings.whole_rounds && round > 0) {
+    const double load = s_.progress.Metric(kExpertLoadMetric);
     DILOCO_LOG(INFO) << "synchronised round=" << round
                      << absl::StrFormat(
                             " seconds=%.2f loss=%.4f step_seconds=%.3g",
                             stalled, s_.progress.loss, s_.progress.step_seconds)
+                     << (load > 0 ? absl::StrFormat(" expert_load=%.2f", load)
+                                  : "")
                      << " worker=" << s_.options.worker;
   }
   s_.metrics.stall_seconds->Observe(stalled);

@@ -11,6 +11,7 @@
 #include "common/base/quantities.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/hub/hub.h"
 #include "common/io/disk_watch.h"
 #include "common/io/remove_tree.h"
 #include "common/metrics/process_metrics.h"
@@ -120,6 +121,9 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
                      fs->CreateDirs(dir).ok() && CheckMayGoOn(fs, dir).ok();
   if (first) {
     const auto lock = fs->Lock(lock_path);
+    // The saved inputs include the layout of the checkpoint's weights.
+    if (lock.ok() && !HasStarted(fs, dir))
+      RETURN_IF_ERROR(FetchHubWeights(fs, config.model_dir));
     if (lock.ok() && !fs->Exists(JoinPath(dir, kSettingsFile))) {
       MarkTextDefaults(fs, dir).IgnoreError();
       MarkSiteValidation(fs, config).IgnoreError();

@@ -313,15 +313,15 @@ struct FrozenTensor {
   std::string bytes = {};
 };
 
-// The attachments frozen-0.safetensors, frozen-1.safetensors and so on hold
-// them. A large tensor continues in the next file, with its further rows.
-absl::StatusOr<std::vector<FrozenTensor>> TakeFrozen(FileSystem* fs,
-                                                     const std::string& dir) {
-  std::vector<FrozenTensor> tensors;
+// The attachments PREFIX0.safetensors, PREFIX1.safetensors and so on hold them.
+// A large tensor continues in the next file, with its further rows.
+absl::Status TakeFrozen(FileSystem* fs, const std::string& dir,
+                        const char* prefix,
+                        std::vector<FrozenTensor>& tensors) {
   for (int number = 0;; ++number) {
     const std::string path =
-        JoinPath(dir, absl::StrCat("frozen-", number, ".safetensors"));
-    if (!fs->Exists(path)) return tensors;
+        JoinPath(dir, absl::StrCat(prefix, number, ".safetensors"));
+    if (!fs->Exists(path)) return absl::OkStatus();
     ASSIGN_OR_RETURN(const auto file, SafetensorsReader::Open(fs, path));
     for (const SafetensorsEntry& entry : file.tensors()) {
       auto tensor = std::ranges::find(tensors, entry.name, &FrozenTensor::name);
@@ -567,7 +567,9 @@ absl::Status WriteContents(FileSystem* fs, const std::string& dir,
   if (!contents.model_card.empty()) {
     RETURN_IF_ERROR(WriteText(fs, dir, "README.md", contents.model_card));
   }
-  ASSIGN_OR_RETURN(std::vector<FrozenTensor> frozen, TakeFrozen(fs, dir));
+  std::vector<FrozenTensor> frozen;
+  RETURN_IF_ERROR(TakeFrozen(fs, dir, "frozen-", frozen));
+  RETURN_IF_ERROR(TakeFrozen(fs, dir, "untrained-", frozen));
   RETURN_IF_ERROR(AddIntegers(fs, dir, frozen));
   const std::vector<SafetensorsTensor> all = AllTensors(contents, frozen);
   RETURN_IF_ERROR(WriteWeights(fs, dir, contents, all));

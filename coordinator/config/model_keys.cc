@@ -37,7 +37,8 @@ constexpr uint32_t kPipelinedFragments = 16;
 
 constexpr char kNeedsInitialFile[] =
     "transformers needs a model.from that `dilococtl config init --model NAME "
-    "--trainer transformers` has written";
+    "--trainer transformers` has written; NAME may be the directory of an "
+    "export";
 
 // Reads a model that has files: a Hugging Face directory for the built-in
 // trainer, or an initial file for the trainer `transformers`.

@@ -9,6 +9,7 @@
 #include "common/corpus/source_checks.h"
 #include "common/corpus/validation.h"
 #include "common/data/npy_shard.h"
+#include "common/data/split_names.h"
 #include "common/text/split_layout.h"
 #include "common/text/text_inputs.h"
 

@@ -60,6 +60,7 @@ class Case(unittest.TestCase):
         self.assertEqual(code, 0, printed)
         file = safe_open(self.home / "initial.safetensors", "pt")
         weights = {name: file.get_tensor(name).clone() for name in file.keys()}
+        weights = {k: v for k, v in weights.items() if not k.startswith("diloco.file.untrained-")}
         return json.loads(file.metadata()["diloco.file.trainer.json"]), weights
 
 

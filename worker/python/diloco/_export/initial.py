@@ -11,14 +11,14 @@ import math
 import os
 import tempfile
 from collections import Counter
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any
 
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
-from safetensors.torch import save
+from safetensors.torch import load, save
 from torch.distributed.tensor import DTensor
 
 from .._base.errors import DilocoError
@@ -42,11 +42,14 @@ from .._model.tensors import (
     listed,
 )
 from .constants import CONSTANTS_FILE, constants_file, load_constants
+from .cuts import Shape
+from .layout import LAYOUT_FILE, Layout, Readers, layout_record, run_tensors
 from .model_settings import chat_settings, model_settings, setting_checksums
-from .pretrained import pretrained_files
+from .pretrained import pretrained_files, pretrained_model
 from .safetensors import Entry, write_safetensors
 
 _ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
+Pieces = Iterator[tuple[str, torch.Tensor]]
 
 
 def save_initial(
@@ -78,8 +81,12 @@ def write_initial(
     tokenizer: Any,
     exclude: Exclude = (),
     shards: Shards | None = None,
+    layout: Layout | None = None,
 ) -> None:
-    """Does the work of `save_initial`, and adds the text files in `attached`."""
+    """Does the work of `save_initial`, and adds the text files in `attached`.
+
+    Without a `layout`, a transformers model's exports get that of its `save_pretrained`.
+    """
     if target.suffix != ".safetensors":
         raise ValueError(f"{target}: the name must end in .safetensors")
     module = as_module(model)
@@ -102,12 +109,38 @@ def write_initial(
             chunk = torch.frombuffer(bytearray(data), dtype=torch.uint8)
             name = f"diloco.file.{CONSTANTS_FILE}"
             entries[name] = Entry(torch.uint8, (len(data),), iter([chunk]))
+        untrained: Readers = {}
+        if "config.json" in files and ranks.leads:
+            record, untrained = layout_record(
+                pretrained_model(selected.selection),
+                _exported_shapes(selected, slots, data),
+                {slot.name for slot in selected.selection.synced if slot.kind == "buffer"},
+                layout,
+            )
+            if record:
+                metadata[f"diloco.file.{LAYOUT_FILE}"] = record
         with tempfile.TemporaryFile() as spool:  # The header needs the attachments' sizes.
-            for number, data in enumerate(_attachments(selected.selection, slots, ranks)):
-                chunks = _read_back(spool, spool.tell(), spool.write(data))
-                name = f"diloco.file.frozen-{number}.safetensors"
-                entries[name] = Entry(torch.uint8, (len(data),), chunks)
+            kinds = {
+                "frozen": _frozen_pieces(selected.selection, slots, ranks),
+                "untrained": _untrained_pieces(untrained),
+            }
+            for kind, pieces in kinds.items():
+                for number, data in enumerate(_attachments(pieces)):
+                    chunks = _read_back(spool, spool.tell(), spool.write(data))
+                    name = f"diloco.file.{kind}-{number}.safetensors"
+                    entries[name] = Entry(torch.uint8, (len(data),), chunks)
             write_safetensors(target, entries, metadata, ranks)
+
+
+def _exported_shapes(selected: Selected, frozen: list[Slot], constants: bytes) -> dict[str, Shape]:
+    """Returns the tensors that the coordinator has for a transformers model's export."""
+    wholes = dict(selected.synced.catalog.tensors)
+    names = {name for slot in frozen for name in selected.selection.run_names(slot)}
+    wholes |= {
+        name: each for name, each in selected.frozen.catalog.tensors.items() if name in names
+    }
+    integers = load(constants) if constants else {}
+    return {name: tuple(each.shape) for name, each in [*wholes.items(), *integers.items()]}
 
 
 def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
@@ -132,10 +165,9 @@ def _read_back(spool: IO[bytes], start: int, count: int) -> Iterator[torch.Tenso
     yield torch.frombuffer(bytearray(spool.read(count)), dtype=torch.uint8)
 
 
-def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[bytes]:
-    """Yields safetensors files to the leader. A large tensor's rows continue in the next file."""
+def _frozen_pieces(names: Names, slots: list[Slot], ranks: Ranks) -> Pieces:
+    """Yields the rows of these tensors to the leader."""
     frozen = Parameters(names, slots, ranks)
-    pieces: dict[str, torch.Tensor] = {}
     for name, whole in frozen.catalog.tensors.items():
         dtype = _stored(whole.dtype)
         size, row = math.prod(whole.shape), math.prod(whole.shape[1:])
@@ -144,14 +176,29 @@ def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[byte
             count = min(step, size - first)
             window = torch.empty(count if ranks.leads else 0, dtype=torch.float32, device="cpu")
             frozen.read([[(name, first, 0, count)]], window)
-            if not ranks.leads:
-                continue
-            piece = window.to(dtype).view((-1, *whole.shape[1:]) if whole.shape else ())
-            total = piece.nbytes + sum(each.nbytes for each in pieces.values())
-            if pieces and (name in pieces or total > _ATTACHMENT_BYTES):
-                yield save(pieces)
-                pieces.clear()
-            pieces[name] = piece
+            if ranks.leads:
+                yield name, window.to(dtype).view((-1, *whole.shape[1:]) if whole.shape else ())
+
+
+def _untrained_pieces(untrained: Readers) -> Pieces:
+    for name, read in untrained.items():
+        tensor = read()
+        pieces: Sequence[torch.Tensor] = [tensor]
+        if tensor.nbytes > _ATTACHMENT_BYTES:
+            pieces = tensor.split(max(1, _ATTACHMENT_BYTES // tensor[0].nbytes))
+        for piece in pieces:  # safetensors refuses tensors that share their memory.
+            yield name, piece.clone(memory_format=torch.contiguous_format)
+
+
+def _attachments(given: Pieces) -> Iterator[bytes]:
+    """Yields safetensors files. A large tensor's rows continue in the next file."""
+    pieces: dict[str, torch.Tensor] = {}
+    for name, piece in given:
+        total = piece.nbytes + sum(each.nbytes for each in pieces.values())
+        if pieces and (name in pieces or total > _ATTACHMENT_BYTES):
+            yield save(pieces)
+            pieces.clear()
+        pieces[name] = piece
     if pieces:
         yield save(pieces)
 
@@ -238,5 +285,6 @@ def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:
     index = Path(directory, "model.safetensors.index.json")
     if index.exists() and (lost := json.loads(index.read_text())["weight_map"].keys() - sources):
         raise DilocoError(f"{directory} lacks the file that holds {min(lost)}; export it again")
+    sources = run_tensors(Path(directory), sources)
     # Integers are constants, which `load_constants` reads from their own file.
     return {name: each for name, each in sources.items() if "F" in each.get_dtype()}

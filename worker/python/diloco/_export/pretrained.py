@@ -47,10 +47,10 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
         return files, []
     source = getattr(model, "name_or_path", "")
     if tokenizer is None:
-        files = _source_files(source, TOKENIZER_FILES)
+        files = source_files(source, TOKENIZER_FILES)
         files = files if _VOCABULARIES & files.keys() else {}
     if files.keys().isdisjoint(PROCESSOR_FILES):
-        files |= _source_files(source, PROCESSOR_FILES)
+        files |= source_files(source, PROCESSOR_FILES)
     try:
         if has_adapter(model):
             described, frozen = adapter_files(model, selection)
@@ -136,7 +136,7 @@ def _tokenizer_files(tokenizer: Any) -> dict[str, str]:
     return files
 
 
-def _source_files(source: str, names: tuple[str, ...]) -> dict[str, str]:
+def source_files(source: str, names: tuple[str, ...]) -> dict[str, str]:
     """Reads the directory that a model came from, or else the hub's cache. Downloads nothing."""
     from huggingface_hub import try_to_load_from_cache
 

@@ -14,6 +14,7 @@ from typing import Any
 import torch
 
 from .._base.errors import DilocoError
+from .._export.checkpoint import weight_files
 from .._export.initial import write_initial
 from .._model.tensors import listed_names
 from . import measure
@@ -30,6 +31,7 @@ from .architecture import (
     router_loss_factor,
     skeleton,
 )
+from .origin import Origin, dequantisation
 
 _BYTE_VOCABULARY = 256
 _SPECIAL_KEYS = ("bos_token_id", "eos_token_id", "pad_token_id")
@@ -72,19 +74,20 @@ def _write(flags: argparse.Namespace) -> None:
     path = flags.source / "config.json" if flags.source.is_dir() else flags.source
     values = read_config(path)
     code = _code_of(values, path, flags.trust_remote_code)
-    if values.get("quantization_config") and not flags.from_scratch:
+    quantisation = dequantisation(values)
+    if values.get("quantization_config") and not quantisation and not flags.from_scratch:
         raise UsageError(
-            f"{flags.source} is quantised, and such weights cannot be trained; use the model's "
-            f"release in bf16, or {_TRY_SCRATCH}"
+            f"{flags.source} is quantised in a form other than MXFP4 or FP8, and such weights "
+            f"cannot be trained; use the model's release in bf16, or {_TRY_SCRATCH}"
         )
     torch.manual_seed(flags.seed)
     with configuration(values, code) as whole:
         config = _language_model(whole, path)
         _adapt(config, flags)
         if flags.from_scratch:
-            model = _new_model(config, bool(code))
+            model, origin = _new_model(config, bool(code)), None
         else:
-            model = _pretrained_model(config, whole, flags.source, bool(code))
+            model, origin = _pretrained_model(config, whole, flags.source, bool(code), quantisation)
         description = _describe(model, flags, code)
     attached = {"trainer.json": json.dumps(description)}
     attached |= code_files(code) if code else {}
@@ -97,7 +100,10 @@ def _write(flags: argparse.Namespace) -> None:
             "balances the load of its experts",
             file=sys.stderr,
         )
-    write_initial(model, flags.out, attached, tokenizer=None)
+    if origin:
+        origin.restore_precision(model)
+        attached |= origin.files
+    write_initial(model, flags.out, attached, None, layout=origin.layout if origin else None)
 
 
 def _code_of(values: dict[str, Any], path: Path, is_trusted: bool) -> Path | None:
@@ -130,7 +136,7 @@ def _language_model(whole: Any, path: Path) -> Any:
             "loop (docs/python.md)"
         )
     if config is not whole:
-        print("The run trains and exports only this model's language model.", file=sys.stderr)
+        print("The run trains only this model's language model.", file=sys.stderr)
         if hasattr(whole, "tie_word_embeddings"):
             config.tie_word_embeddings = whole.tie_word_embeddings
     return config
@@ -179,17 +185,23 @@ def _new_model(config: Any, runs_code: bool) -> Any:
     return model
 
 
-def _pretrained_model(config: Any, whole: Any, source: Path, runs_code: bool) -> Any:
+def _pretrained_model(
+    config: Any, whole: Any, source: Path, runs_code: bool, quantisation: dict[str, Any]
+) -> tuple[Any, Origin]:
     """Puts a checkpoint's weights into the model that the sites will build, without a copy."""
     model = skeleton(config, runs_code)
-    _check_weights_exist(source)
+    if not weight_files(source):
+        raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
+    stored = copy.deepcopy(whole)
+    if quantisation:
+        stored.quantization_config = quantisation
     transformers = library()
     loader = transformers.AutoModelForCausalLM
     if config is not whole and type(whole) in transformers.MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING:
         loader = transformers.AutoModelForImageTextToText
     loaded, report = loader.from_pretrained(
         source,
-        config=whole,
+        config=stored,
         dtype="auto",
         trust_remote_code=runs_code,
         output_loading_info=True,
@@ -214,21 +226,11 @@ def _pretrained_model(config: Any, whole: Any, source: Path, runs_code: bool) ->
         model.config.tie_word_embeddings = False
     model.load_state_dict({name: tensors[origin[name]] for name in own}, assign=True)
     model.tie_weights()
-    return model
+    return model, Origin(source, loaded, origin, model, None if config is whole else whole)
 
 
 def _prefix(model: Any, part: object) -> str:
     return next(f"{name}." for name, module in model.named_modules() if module is part)
-
-
-def _check_weights_exist(source: Path) -> None:
-    for name in ("model.safetensors", "pytorch_model.bin"):
-        index, files = source / f"{name}.index.json", [name]
-        if index.exists():
-            files = json.loads(index.read_bytes())["weight_map"].values()
-        if all((source / each).exists() for each in files):
-            return
-    raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
 
 
 def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Description:

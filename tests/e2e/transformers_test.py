@@ -9,6 +9,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import guide
 import harness
 import mock_hub
 import transformers
@@ -130,6 +131,39 @@ class Pretraining(unittest.TestCase):
         coordinator = run.start_coordinator(ready=False)
         self.assertNotEqual(coordinator.wait(), 0)
         self.assertIn("config init --seed 8", coordinator.log())
+
+    @harness.long
+    def test_the_recipe_for_a_longer_context(self):
+        recipe = guide.page("docs/recipes.md").partition("\n## More context")[2]
+        run = self.enterContext(TransformersRun("qwen3-moe"))
+        run.init("--tokens=2k", "--workers=1", *SIZES)
+        run.start_coordinator()
+        run.start_site(0)
+        run.finish()
+        config = run.export("base") / "config.json"
+        self.assertEqual(run.coordinator.terminate(), 0)
+        longer = {"max_position_embeddings": 64, "rope_theta": 5e5}
+        longer["rope_parameters"] = {"rope_type": "default", "rope_theta": 5e5}
+        config.write_text(json.dumps(json.loads(config.read_text()) | longer))
+        run.write("books.txt", Path(run.text).read_bytes().upper())
+
+        def operate(line):
+            done = harness.run([harness.CTL, *line.split()[1:]], cwd=run.dir, env=os.environ | ENV)
+            self.assertEqual(done.returncode, 0, done.stderr)
+
+        operate(guide.blocks("sh", recipe)[0])
+        os.rename(run.path("state"), run.path("trunk"))
+        run.edit(guide.blocks("yaml", recipe)[0])
+        run.edit("{data: {seq_len: 64, text: books.txt}, train: {tokens: 4k}}")
+        operate("dilococtl fork trunk --at latest --restart-schedule --config run.yaml")
+        run.start_coordinator()
+        run.start_site(0)
+        run.finish()
+        model = run.export()
+        exported = json.loads((model / "config.json").read_text())
+        self.assertEqual({key: exported[key] for key in longer}, longer)
+        loss = run.status()["losses"]["newest"]
+        self.assertAlmostEqual(use_export(run, model)["loss"], loss, delta=1e-4)
 
     @harness.long
     def test_a_fork_cools_down_and_its_export_is_continued(self):

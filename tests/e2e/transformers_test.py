@@ -155,7 +155,7 @@ class Pretraining(unittest.TestCase):
         os.rename(run.path("state"), run.path("trunk"))
         run.edit(guide.blocks("yaml", recipe)[0])
         run.edit("{data: {seq_len: 64, text: books.txt}, train: {tokens: 4k}}")
-        operate("dilococtl fork trunk --at latest --restart-schedule --config run.yaml")
+        operate("dilococtl fork trunk --at best --restart-schedule --config run.yaml")
         run.start_coordinator()
         run.start_site(0)
         run.finish()

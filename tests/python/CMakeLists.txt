@@ -5,7 +5,8 @@ set(short_tests equivalence_test run_test failure_test loops_test examples_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
   long_runs_test one_round_test boxes_test layouts_test sites_test doctor_test mapping_test entries_test
   supervision_test package_test buffers_test overlap_test overlapped_steps_test settings_test
-  scratch_test train_test permissions_test)
+  scratch_test train_test permissions_test
+  checkpoint_layout_test.Cuts checkpoint_layout_test.Exports)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -k compiled)
@@ -18,11 +19,12 @@ set_tests_properties(python python_adapters python_inductor python_install pytho
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
 add_test(NAME python_frameworks COMMAND ${unittest} frameworks_test)
-add_test(NAME python_sft COMMAND ${unittest} sft_test sft_rows_test)
+add_test(NAME python_sft COMMAND ${unittest} sft_test sft_rows_test sft_families_test)
 add_test(NAME python_restarts COMMAND ${unittest} random_restarts_test)
 add_test(NAME python_deepspeed COMMAND ${unittest} deepspeed_test)
 add_test(NAME python_megatron COMMAND ${unittest} megatron_test)
-add_test(NAME python_architectures COMMAND ${unittest} architectures_test)
+add_test(NAME python_architectures COMMAND ${unittest} architectures_test
+  checkpoint_layout_test.Families)
 add_test(NAME python_torchtitan COMMAND ${unittest} torchtitan_test torchtitan_page_test)
 set_tests_properties(python_frameworks_setup PROPERTIES LABELS long FIXTURES_SETUP frameworks)
 set_tests_properties(python_frameworks python_restarts python_deepspeed python_megatron

@@ -229,15 +229,25 @@ class _Owner(DilocoCallback):
         return int(round((site.run_share if every < 1 else site.run_step) / every, 9))
 
     def _evaluate(self, sync: Sync) -> None:
-        trainer, fragments = self._trainer, self._worker._session.site.fragments
+        fragments = self._worker._session.site.fragments
         before = self._period
         if sync.version // fragments != self._version // fragments:
             self._version, self._period = sync.version, self._evaluation_period()
         if sync.finished or (self._strategy != "no" and self._period != before):
-            metrics, sets = trainer.evaluate(), trainer.eval_dataset
-            for prefix in [f"eval_{name}" for name in sets] if isinstance(sets, dict) else ["eval"]:
-                if self._worker._session.ranks.leads and f"{prefix}_loss" in metrics:
-                    sync.worker.log(validation_loss=metrics[f"{prefix}_loss"])
+            self._validate(sync)
+
+    def _validate(self, sync: Sync) -> None:
+        metrics, sets = self._trainer.evaluate(), self._trainer.eval_dataset
+        for prefix in [f"eval_{name}" for name in sets] if isinstance(sets, dict) else ["eval"]:
+            if self._worker._session.ranks.leads and f"{prefix}_loss" in metrics:
+                sync.worker.log(validation_loss=metrics[f"{prefix}_loss"])
+
+    def on_epoch_begin(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        """Evaluates the base model, if that is what this site has before its first step."""
+        worker = self._worker
+        is_base = worker.running and not (worker.version or worker.position or state.global_step)
+        if is_base and self._strategy != "no" and self._trainer.eval_dataset is not None:
+            worker._run_hooks([self._validate], Sync(0, worker._options.model, False, worker))
 
 
 def _trainer_of(state: Any) -> Any:

@@ -22,7 +22,9 @@ import torch
 
 from .. import DilocoError, TemporaryDilocoError
 from .._base.driver import old_driver_error
+from .._base.watchdog import notify
 from .._coordinator.run_file import run_file_text
+from .._export.checkpoint import layout_of_pretrained
 from .._export.initial import write_initial
 from .._export.pretrained import end_tokens
 
@@ -38,10 +40,11 @@ try:
     from trl.scripts.sft import make_parser
 
     from ..huggingface import _check_arguments
+    from .adapter import fitted_adapter, trained_parts
     from .cache import use_private_cache
     from .check import FAULTS, CheckedTrainer
     from .output import prepare_output, save_model
-    from .plan import PLAN_FILE, PLAN_FORMAT, Plan, train
+    from .plan import PLAN_FILE, PLAN_FORMAT, Plan, _fetch_plan, train
     from .rows import load_splits
     from .text import EDGES
 except ImportError as missing:
@@ -196,9 +199,12 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     rows = datasets.Dataset.from_dict({"input_ids": [[0, 0]]})
     trainer = _trainer(trl.SFTTrainer, args, model, rows)
     plan = Plan(command=command, steps=steps, epoch_steps=0 if run.equal_sites else epoch_steps)
-    plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0)
+    plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0, fits_adapter=True)
     attached = {PLAN_FILE: json.dumps(plan)}
-    write_initial(trainer.model, Path(_INITIAL_FILE), attached, trainer.processing_class)
+    layout = None if model.use_peft else layout_of_pretrained(trainer.model, model.model_revision)
+    tokenizer = trainer.processing_class
+    write_initial(trainer.model, Path(_INITIAL_FILE), attached, tokenizer, layout=layout)
+    print(f"Each site {trained_parts(trainer.model)}.")
     if model.use_peft:
         ends = end_tokens(trainer.model, trainer.processing_class)
         print(f"from_pretrained ignores an adapter's end tokens: generate with eos_token_id={ends}")
@@ -263,6 +269,8 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> Non
     trainer.show_row()
     if mixture.test_split_size or args.do_eval or EDGES in next(iter(splits[0])):
         trainer.load_legacy_splits = load
+    if trainer.is_world_process_zero():
+        notify(f"this site {trained_parts(trainer.model)}")
     coverage = train(trainer)
     save_model(trainer)
     is_main = trainer.accelerator.is_local_main_process
@@ -287,13 +295,18 @@ def _trainer(kind: Any, args: Any, model: Any, rows: Any, held_out: Any = None) 
     given = {"revision": model.model_revision, "attn_implementation": model.attn_implementation}
     args.model_init_kwargs = {"dtype": model.dtype, **given, **(args.model_init_kwargs or {})}
     _limit_hub_kernels(args.model_init_kwargs)
+    adapter = trl.get_peft_config(model)
+    fitted = fitted_adapter(adapter, model.model_name_or_path, model.model_revision)
+    # A run that an earlier release has planned keeps its tensors. Only `init` uses TRL's class.
+    if fitted and (kind is trl.SFTTrainer or _fetch_plan().get("fits_adapter")):
+        adapter = fitted
     trainer = kind(
         model.model_name_or_path,
         args,
         train_dataset=rows,
         eval_dataset=held_out,
         quantization_config=trl.get_quantization_config(model),
-        peft_config=trl.get_peft_config(model),
+        peft_config=adapter,
     )
     # TRL ends generation with the turn only if it sees chats, which not every machine does.
     tokenizer = trainer.processing_class

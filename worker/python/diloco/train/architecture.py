@@ -14,7 +14,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 import torch
 from torch import nn
@@ -29,6 +29,18 @@ _CODE_KEY = re.compile(
     r"^_(?!_float__$)|_implementation|kernel_config"
     r"|^(auto_map|attribute_map|sub_configs|quantization_config|custom_pipelines)$"
 )
+
+
+class Router(TypedDict):
+    """One router of a mixture of experts, as trainer.json describes it."""
+
+    experts: int
+    choices: int  # These include any choices that skip the experts.
+    chosen: int
+    gives_probabilities: bool  # Otherwise its scores are logits.
+    bias: str  # The name of its routing bias, or "".
+    bias_rate: float
+    loss_weight: float
 
 
 class Description(TypedDict):
@@ -50,6 +62,9 @@ class Description(TypedDict):
     active_parameters: int
     activations: int
     recomputed_activations: int
+    # Format 1 lacks these two.
+    routers: NotRequired[dict[str, Router]]
+    frozen: NotRequired[list[str]]
 
 
 class UsageError(DilocoError):
@@ -165,6 +180,21 @@ def skeleton(config: Any, runs_code: bool) -> Any:
         return build(config, runs_code)
 
 
+def set_roles(model: nn.Module, routers: dict[str, Router], frozen: list[str]) -> None:
+    """Freezes parameters, and makes each routing bias a buffer in fp32.
+
+    A run averages its buffers, so no optimiser, outer momentum or lossy codec touches a bias.
+    """
+    for name in frozen:
+        model.get_parameter(name).requires_grad_(False)
+    for name in filter(None, (router["bias"] for router in routers.values())):
+        path, _, attribute = name.rpartition(".")
+        owner = model.get_submodule(path)
+        bias = getattr(owner, attribute).detach().float()
+        delattr(owner, attribute)
+        owner.register_buffer(attribute, torch.zeros(bias.shape) if bias.is_meta else bias)
+
+
 def stacked_experts(model: nn.Module) -> Iterator[tuple[nn.Module, str]]:
     """Yields the module and the name of each parameter that has one matrix for each expert."""
     for module in model.modules():
@@ -175,7 +205,7 @@ def stacked_experts(model: nn.Module) -> Iterator[tuple[nn.Module, str]]:
 
 
 def router_loss_factor(model: Any) -> float:
-    """Returns the weight of the routers' auxiliary loss, or 0 if the model has none."""
+    """Returns the weight that the configuration gives the routers' auxiliary loss, or 0."""
     if not hasattr(model.config, "output_router_logits"):
         return 0
     owners, names = (model, model.config), ("router_aux_loss_coef", "aux_loss_coef")

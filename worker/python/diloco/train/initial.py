@@ -17,7 +17,7 @@ from .._base.errors import DilocoError
 from .._export.checkpoint import weight_files
 from .._export.initial import write_initial
 from .._model.tensors import listed_names
-from . import measure
+from . import measure, trial
 from .architecture import (
     Description,
     UsageError,
@@ -28,7 +28,6 @@ from .architecture import (
     configuration,
     library,
     read_config,
-    router_loss_factor,
     skeleton,
 )
 from .origin import Origin, dequantisation
@@ -94,12 +93,6 @@ def _write(flags: argparse.Namespace) -> None:
     generation = path.with_name("generation_config.json")
     if generation.exists() and _keeps_special_tokens(flags) and not flags.from_scratch:
         attached[generation.name] = generation.read_text()
-    if description["active_parameters"] < model.num_parameters() and not router_loss_factor(model):
-        print(
-            "warning: this configuration has no auxiliary loss for its routers, so nothing "
-            "balances the load of its experts",
-            file=sys.stderr,
-        )
     if origin:
         origin.restore_precision(model)
         attached |= origin.files
@@ -155,8 +148,8 @@ def _adapt(config: Any, flags: argparse.Namespace) -> None:
             setattr(config, key, 0)
     if not flags.from_scratch:
         return
-    if flags.tokenizer == "other" or config.vocab_size < flags.tokenizer_size:
-        config.vocab_size = flags.tokenizer_size
+    keeps_size = flags.tokenizer != "other" and config.vocab_size >= flags.tokenizer_size
+    trial.resize_vocabulary(config, config.vocab_size if keeps_size else flags.tokenizer_size)
     # The scaling of a shape's context comes from later stages of its training.
     ropes = getattr(config, "rope_parameters", None) or {}
     for rope in [ropes, *(each for each in ropes.values() if isinstance(each, dict))]:
@@ -214,12 +207,6 @@ def _pretrained_model(
             origin |= {n: theirs + n.removeprefix(ours) for n in own if n.startswith(ours)}
     if lacking := [n for n in origin.values() if n not in tensors or n in report["missing_keys"]]:
         raise UsageError(f"{source} lacks the weights {listed_names(lacking)}; {_TRY_SCRATCH}")
-    for name, tensor in own.items():
-        if not tensor.is_floating_point() and not tensor.equal(tensors[origin[name]]):
-            raise UsageError(
-                f"{source} has its own integers in {name}, which a run does not send to its "
-                "sites; train it with your own loop (docs/python.md)"
-            )
     # A checkpoint whose head differs from its embedding is not tied, whatever its file says.
     head, table = loaded.get_output_embeddings(), loaded.get_input_embeddings()
     if head is not None and head.weight is not table.weight:
@@ -239,13 +226,14 @@ def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Descr
             f"the predictions of {flags.source} see later tokens, so it is no causal language "
             "model; train it with your own loop (docs/python.md)"
         )
+    routers, frozen = trial.examine(model, flags.from_scratch, bool(code))
     kept, recomputed = measure.activations(model)
     tokens = model.config if _keeps_special_tokens(flags) else None
     bos, eos, pad = (_ids(getattr(tokens, key, None)) for key in _SPECIAL_KEYS)
     config = copy.deepcopy(model.config)
     config.name_or_path = ""  # That is a temporary directory.
     return Description(
-        format=1,
+        format=2,
         transformers=library().__version__,
         config=config.to_json_string(use_diff=False),
         code=code_digests(code) if code else {},
@@ -261,6 +249,8 @@ def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Descr
         active_parameters=measure.active_parameters(model),
         activations=kept,
         recomputed_activations=recomputed,
+        routers=routers,
+        frozen=frozen,
     )
 
 

@@ -40,12 +40,17 @@ def context_key(model: Any, runs_code: bool) -> str:
     return key if before == after else ""
 
 
+def chosen_experts(config: Any) -> int:
+    """Returns the number of experts that a token visits in a layer, or 0 if none is stated."""
+    owners = (config, getattr(config, "ffn_config", None))
+    counts = (getattr(owner, key, None) for owner in owners for key in _CHOSEN_EXPERTS)
+    return next((n for n in counts if isinstance(n, int)), 0)
+
+
 def active_parameters(model: Any) -> int:
     """Counts the parameters without those of the experts that a token does not visit."""
     total = sum(each.numel() for each in model.parameters())
-    owners = (model.config, getattr(model.config, "ffn_config", None))
-    counts = (getattr(owner, key, None) for owner in owners for key in _CHOSEN_EXPERTS)
-    if not (chosen := next((n for n in counts if isinstance(n, int)), 0)):
+    if not (chosen := chosen_experts(model.config)):
         return int(total)
     stacks = [getattr(module, name) for module, name in stacked_experts(model)]
     groups = [(len(stack), stack.numel()) for stack in stacks] + [
@@ -67,7 +72,7 @@ def activations(model: Any) -> tuple[int, int]:
             saved[storage.data_ptr()] = storage.nbytes() // tensor.element_size()
         return tensor.detach()
 
-    ids = _some_ids(model)
+    ids = some_ids(model)
     with torch.autograd.graph.saved_tensors_hooks(note, lambda tensor: tensor):
         model(input_ids=ids, use_cache=False)
     kept = sum(saved.values()) // ids.numel()
@@ -84,7 +89,7 @@ def is_causal(model: Any) -> bool:
 
 def separates_documents(model: Any) -> bool:
     """Whether a document is blind to the one before it, if its positions begin anew."""
-    half = _some_ids(model).numel() // 2
+    half = some_ids(model).numel() // 2
     restarted = torch.arange(half).repeat(1, 2)
     try:
         is_blind = not _halves_meet(model, of_second=True, position_ids=restarted)
@@ -94,8 +99,8 @@ def separates_documents(model: Any) -> bool:
     return is_blind and _halves_meet(model, of_second=True)
 
 
-def _some_ids(model: Any) -> torch.Tensor:
-    length = min(_TOKENS, positions(model.config)) // 2 * 2
+def some_ids(model: Any, max_length: int = _TOKENS) -> torch.Tensor:
+    length = min(max_length, positions(model.config)) // 2 * 2
     return torch.randint(len(model.get_input_embeddings().weight), (1, length))
 
 
@@ -108,7 +113,7 @@ def _halves_meet(model: Any, of_second: bool, **inputs: torch.Tensor) -> bool:
         return leaves[-1].clone()
 
     with model.get_input_embeddings().register_forward_hook(cut):
-        logits = model(input_ids=_some_ids(model), use_cache=False, **inputs).logits
+        logits = model(input_ids=some_ids(model), use_cache=False, **inputs).logits
     half, other_half = (1, 0) if of_second else (0, 1)
     own = logits[0].chunk(2)[half]
     (gradient,) = torch.autograd.grad(own.float().logsumexp(-1).sum(), leaves[:1])

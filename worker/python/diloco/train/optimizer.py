@@ -66,7 +66,9 @@ class Optimizer:
 
     def __init__(self, selection: Selection, ranks: Ranks, orthogonalizes: bool) -> None:
         model: Any = selection.model
-        named: dict[str, nn.Parameter] = dict(model.named_parameters())
+        named: dict[str, nn.Parameter] = {
+            name: p for name, p in model.named_parameters() if p.requires_grad
+        }
         self._ranks = ranks
         self._parameters = list(named.values())
         self._is_sharded = isinstance(self._parameters[0], DTensor)

@@ -82,13 +82,17 @@ def plan(
 
 def place(model: Any, placement: Placement, ranks: Ranks) -> None:
     """Gives a skeleton its memory. The weights are zero until the run's arrive."""
-    model.get_input_embeddings().padding_idx = None  # The text has no padding, so all rows learn.
+    table = model.get_input_embeddings()
+    for module in model.modules():
+        if isinstance(module, nn.Embedding) and len(module.weight) == len(table.weight):
+            module.padding_idx = None  # The text has no padding, so all rows learn.
     if placement.is_sharded:
         _shard(model, placement.device, ranks)
     else:
         for parameter in model.parameters():
             zeros = torch.zeros_like(parameter, device=placement.device)
-            torch.utils.swap_tensors(parameter, nn.Parameter(zeros))  # type: ignore[no-untyped-call]
+            placed = nn.Parameter(zeros, parameter.requires_grad)
+            torch.utils.swap_tensors(parameter, placed)  # type: ignore[no-untyped-call]
         model.to(placement.device)
     stacks: dict[nn.Module, list[str]] = {}
     for module, name in stacked_experts(model):

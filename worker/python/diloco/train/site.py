@@ -29,8 +29,10 @@ from .architecture import (
     code_digests,
     configuration,
     library,
+    set_roles,
     skeleton,
 )
+from .constants import load_constants
 from .micro_batch import does_not_fit, is_out_of_memory
 from .placement import Machine, place, plan
 from .trainer import Trainer
@@ -44,6 +46,8 @@ def ask_bridge(question: Message) -> Message:
     with contextlib.closing(Bridge({}, Activity(), None)) as bridge:
         bridge.send(question)
         answer = bridge.receive()
+        if "bytes" in answer:
+            answer["bytes"] = bytes(bridge.receive_bytes(answer["bytes"]))
     if answer.pop("op") == "end":  # A scheduler has signalled the bridge too.
         raise SystemExit(0)
     return answer
@@ -66,6 +70,8 @@ def run_site(
             if is_out_of_memory(error):
                 raise does_not_fit(placement, "the model") from None
             raise
+        if "frozen" in description:
+            load_constants(model, lambda name: _fetch(settings, ranks, attachment=name)["bytes"])
         layout = f", as {ranks.size} {'shards' if placement.is_sharded else 'replicas'}"
         logger.info(
             "training %s with transformers %s on %s%s",
@@ -104,18 +110,23 @@ def _handle_signals(session: Session) -> None:
     signal.signal(signal.SIGUSR1, lambda *_: session.request_checkpoint())
 
 
-def _fetch_description(settings: Message, ranks: Ranks) -> Description:
+def _fetch(settings: Message, ranks: Ranks, **question: str) -> Message:
+    """Gives all ranks the run's trainer.json, or the attachment that the question names."""
     answer: Message | DilocoError = {}
     if ranks.leads:
         try:
-            answer = ask_bridge(settings | {"wants_plan": True})
+            answer = ask_bridge(settings | question | {"wants_plan": True})
         except DilocoError as error:
             answer = error
     answer = ranks.share(answer)
     if isinstance(answer, DilocoError):
         raise answer
-    description: Description = json.loads(answer["text"])
-    if description["format"] != 1:
+    return answer
+
+
+def _fetch_description(settings: Message, ranks: Ranks) -> Description:
+    description: Description = json.loads(_fetch(settings, ranks)["text"])
+    if description["format"] > 2:
         raise UsageError("a newer release has described this run's model; upgrade this site")
     return description
 
@@ -139,7 +150,9 @@ def build_model(description: Description, code: Path | None) -> Any:
             )
     try:
         with configuration(values, code if needs_code else None) as config:
-            return skeleton(config, needs_code)
+            model = skeleton(config, needs_code)
+        set_roles(model, description.get("routers", {}), description.get("frozen", []))
+        return model
     except DilocoError:
         raise
     except Exception as error:  # A model's own code may raise anything.

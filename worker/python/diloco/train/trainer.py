@@ -22,6 +22,7 @@ from .architecture import Description, router_loss_factor
 from .micro_batch import MicroBatch, does_not_fit, is_out_of_memory
 from .optimizer import Optimizer, Step
 from .placement import Machine, Placement, has_bf16
+from .routers import Balancer
 
 _NOT_COUNTED = -1  # A position with this target has no loss.
 _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this time.
@@ -41,7 +42,9 @@ class Trainer:
         self._description = description
         self._machine = machine
         self._placement = placement
-        self._router_factor = router_loss_factor(model)
+        self._balancer = Balancer(model, description.get("routers", {}), description["is_new"])
+        # A run of format 1 keeps the auxiliary loss that transformers computes.
+        self._router_factor = 0 if "routers" in description else router_loss_factor(model)
         self._has_bf16 = has_bf16(placement.device)
         self._optimizer: Optimizer | None = None
         self._micro_batches: dict[int, MicroBatch] = {}  # The key is the length of a sequence.
@@ -85,16 +88,18 @@ class Trainer:
         self._model.train()
         loss_sum = self._passes(request, rows)
         loss, squares = self._sum(torch.stack([loss_sum, optimizer.reduce_gradients()]))
+        load: Message = {}
         if math.isfinite(loss + squares):
             is_narrow = request["bf16"] and self._has_bf16 and device.type == "cuda"
             products = torch.bfloat16 if is_narrow else torch.float32
             optimizer.step(Step(**request["step"]), math.sqrt(squares), products)
+            load = self._balancer.step()
         optimizer.zero_grad()
         peak = 0
         if device.type == "cuda":
             torch.cuda.synchronize(device)  # The bridge times the step.
             peak = torch.cuda.max_memory_allocated(device)
-        return {
+        return load | {
             "loss_sum": _for_json(loss),
             "grad_norm": _for_json(squares**0.5),
             "memory_bytes": peak,
@@ -150,6 +155,7 @@ class Trainer:
             return
         assert self._optimizer
         self._optimizer.zero_grad()
+        self._balancer.reset()
         if recomputes and not self._recomputes:
             self._recomputes = True
             self._model.activation_checkpointing_enable({"use_reentrant": False})
@@ -170,7 +176,10 @@ class Trainer:
         if hasattr(self._model.config, "output_router_logits"):
             inputs["output_router_logits"] = balances
         is_narrow = request["bf16"] and self._has_bf16
-        with torch.autocast(rows.device.type, torch.bfloat16, enabled=is_narrow):
+        with (
+            self._balancer.watching(len(ids) if share and self._model.training else 0) as losses,
+            torch.autocast(rows.device.type, torch.bfloat16, enabled=is_narrow),
+        ):
             output = self._model(input_ids=ids, use_cache=False, **inputs)
         logits, targets = output.logits.flatten(0, 1).float(), targets.flatten()
         router_loss = getattr(output, "aux_loss", None) if balances else None
@@ -183,6 +192,8 @@ class Trainer:
                 objective = objective + squares.sum() * (request["z_loss"] / request["tokens"])
             if router_loss is not None:
                 objective = objective + router_loss * (self._router_factor * share)
+            if losses:
+                objective = objective + torch.stack(losses).sum() / request["shape"][1]
             del logits
             # FSDP2 averages the ranks' gradients.
             torch.autograd.backward(

@@ -13,6 +13,7 @@ import guide
 import harness
 import mock_hub
 import transformers
+from safetensors.torch import load_file
 from transformers_run import ENV, LLAMA, SHAPES, SITE, TransformersRun
 
 SIZES = ("--seq-len=32", "--batch-tokens=128")
@@ -75,7 +76,8 @@ class Pretraining(unittest.TestCase):
 
     @harness.margins("60k", "240k", "1M")
     def test_a_mixture_of_experts(self, tokens):
-        _, summary = self.pretrain("qwen3-moe", tokens)
+        run, summary = self.pretrain("qwen3-moe", tokens)
+        self.assertRegex(Path(run.workers[0].log_path).read_text(), r"expert load \d\.\d\d")
         # Two layers have three idle experts each, of 1,536 values, and the model has 38,432.
         self.assertIn("Each token uses 29.2k of the parameters", summary)
 
@@ -88,6 +90,21 @@ class Pretraining(unittest.TestCase):
     @harness.margins("60k", "240k", "1M")
     def test_qwen_3_5_on_shards(self, tokens):
         self.pretrain("qwen3.5", tokens, "--ranks=2", "--island-shard=gradients")
+
+    @harness.long
+    def test_a_site_gets_frozen_weights_and_the_export_keeps_them(self):
+        """Without an encoder, TrOCR never uses its cross-attention."""
+        shape = {"model_type": "trocr", "vocab_size": 256, "d_model": 32, "decoder_layers": 1}
+        shape |= {"decoder_attention_heads": 2, "decoder_ffn_dim": 32}
+        run = self.enterContext(TransformersRun(shape))
+        self.assertIn("The run freezes", run.init("--tokens=2k", "--workers=1", *SIZES))
+        run.start_coordinator()
+        before = load_file(run.export("before") / "model.safetensors")
+        run.start_site(0)
+        run.finish()
+        for name, values in load_file(run.export() / "model.safetensors").items():
+            if values.ndim == 2:
+                self.assertEqual(values.equal(before[name]), "encoder_attn" in name, name)
 
     @harness.long
     def test_two_bits_in_a_site_of_two_ranks(self):

@@ -61,11 +61,13 @@ from torchtitan.config.configs import DebugConfig, PrecisionConfig, TrainingConf
 from torchtitan.config.parallelism import ParallelismConfig  # noqa: E402
 from torchtitan.models.common import CosSinRoPE  # noqa: E402
 from torchtitan.models.common.attention.attention import VarlenInnerAttention  # noqa: E402
+from torchtitan.models.common.moe import moe as titan_moe  # noqa: E402
 from torchtitan.models.llama3 import flavors as llama  # noqa: E402
 from torchtitan.models.qwen3 import flavors as qwen  # noqa: E402
 from torchtitan.trainer import Trainer  # noqa: E402
 
 import diloco.torchtitan  # noqa: E402, F811
+from diloco.train.routers import bias_change  # noqa: E402
 
 CASE = unittest.TestCase()
 TOKENS, LENGTH, WIDTH, STEPS = 18, 8, 8, ROUNDS * INTERVAL
@@ -333,6 +335,19 @@ class Torchtitan(unittest.TestCase):
             run.start_coordinator()
             job(run, 2, start, True)
             job(run, 2, start, False)
+
+    def test_the_trainer_transformers_moves_a_bias_as_torchtitan_does(self) -> None:
+        counts, optimizers = torch.randint(9, (64,)), mock.Mock()
+        moe: Any = torch.nn.Identity()
+        moe.load_balance_coeff, moe.freeze_expert_bias = 1e-3, False
+        moe.expert_bias_E = torch.zeros(64)
+        moe.router = types.SimpleNamespace(tokens_per_expert_E=counts.clone())
+        model = torch.nn.ModuleDict({"layers": torch.nn.ModuleList([torch.nn.Sequential(moe)])})
+        layout = mock.Mock(ep_enabled=False, **{"get_optional_mesh.return_value": None})
+        with mock.patch.object(titan_moe, "MoE", torch.nn.Identity):
+            titan_moe.register_moe_load_balancing_hook(optimizers, [model], layout)
+            optimizers.register_step_pre_hook.call_args.args[0]()
+        self.assertTrue(moe.expert_bias_E.equal(bias_change(counts, 1e-3)))
 
     def test_another_release_gets_a_warning(self) -> None:
         with mock.patch("torchtitan.__version__", "9.0.0"), self.assertLogs("diloco", "WARNING"):

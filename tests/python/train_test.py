@@ -12,12 +12,22 @@ import support  # noqa: F401  (It puts the package and the harness on the path.)
 import torch
 import transformers
 from safetensors import safe_open
+from torch.distributed.tensor import DTensor, Shard, distribute_tensor
 from transformers_run import LLAMA, SHAPES
 
 from diloco import TemporaryDilocoError
 from diloco._base.ranks import Ranks
 from diloco._model.tensors import Selection
-from diloco.train import architecture, initial, launcher, micro_batch, placement, site, trainer
+from diloco.train import (
+    architecture,
+    constants,
+    initial,
+    launcher,
+    micro_batch,
+    placement,
+    site,
+    trainer,
+)
 
 CPU = torch.device("cpu")
 ADAMW = {"beta1": 0.9, "beta2": 0.95, "eps": 1e-8, "weight_decay": 0.1, "clip": 1}
@@ -178,13 +188,21 @@ class RemoteCode(Case):
                 pass
 
 
-class Passes(Case):
+class TrainerCase(Case):
     def trainer(self, shape, orthogonalizes=False, **settings):
-        description, weights = self.written("--from-scratch", shape=shape)
+        return self.site(*self.written("--from-scratch", shape=shape), orthogonalizes, **settings)
+
+    def site(self, description, weights, orthogonalizes=False, **settings):
         model, ranks, own = site.build_model(description, None), Ranks(), machine(**settings)
         place = placement.plan(model, description, own, CPU, ranks)
         placement.place(model, place, ranks)
-        model.load_state_dict(weights, strict=False)
+        files = {k: v.numpy().tobytes() for k, v in weights.items() if k.startswith("diloco.file.")}
+        constants.load_constants(model, lambda name: files.get(f"diloco.file.{name}", b""))
+        for name, held in model.state_dict().items():
+            if name in weights and isinstance(held, DTensor):
+                held.copy_(distribute_tensor(weights[name].float(), held.device_mesh, [Shard(0)]))
+            elif name in weights:
+                held.copy_(weights[name])
         made = trainer.Trainer(model, description, own, place)
         made.attach(Selection(model), ranks)
         made.run({"op": "start", "seed": "1 site", "orthogonalizes": orthogonalizes}, b"")
@@ -200,8 +218,13 @@ class Passes(Case):
         request["step"] = ADAMW | {"number": 1, "lr": 0, "coupled_head": False} | step
         return made.run(request, bytearray(rows.numpy().tobytes()))
 
-    def test_the_routers_loss_shapes_the_gradient_but_is_not_reported(self):
-        made, model = self.trainer(SHAPES["qwen3-moe"] | {"router_aux_loss_coef": 5.0})
+
+class Passes(TrainerCase):
+    def test_a_run_of_format_1_keeps_the_routers_loss_of_transformers(self):
+        shape = SHAPES["qwen3-moe"] | {"router_aux_loss_coef": 5.0}
+        description, weights = self.written("--from-scratch", shape=shape)
+        del description["routers"], description["frozen"]
+        made, model = self.site(description | {"format": 1}, weights)
         reply = self.step(made)
         output = model(self.inputs, output_router_logits=True)
         loss = torch.nn.functional.cross_entropy(output.logits.mT, self.targets, ignore_index=-1)

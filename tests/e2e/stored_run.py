@@ -190,6 +190,7 @@ KINDS = {
     "fast_tensors": DeepTensorsRun,
     "fast_store": BucketRun,
     "transformers": StockModelRun,
+    "pretrained": StockModelRun,
 }
 
 

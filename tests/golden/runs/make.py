@@ -179,6 +179,27 @@ def write_initial_file(out):
         shutil.copy(run.path("run.initial.safetensors"), out)
 
 
+def write_pretrained_initial_file(out):
+    """Has `config init` read a mixture in bf16, with a bias in fp32 and a layer that it ignores."""
+    import torch
+    import transformers
+    from safetensors.torch import load_file, save_file
+
+    shape = SHAPES["llama"] | {"model_type": "glm4_moe", "hidden_size": 8, "head_dim": 4}
+    shape |= {"n_routed_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 4}
+    config = transformers.AutoConfig.for_model(**shape, first_k_dense_replace=1)
+    with TransformersRun(shape) as run:
+        model = transformers.AutoModelForCausalLM.from_config(config, dtype=torch.bfloat16)
+        model.save_pretrained(run.path("shape"))
+        tensors = load_file(run.path("shape/model.safetensors"))
+        tensors["model.layers.1.mlp.gate.e_score_correction_bias"] = torch.linspace(6.98, 7.02, 4)
+        tensors["model.layers.2.eh_proj.weight"] = torch.randn(8, 16).bfloat16()
+        save_file(tensors, out / "checkpoint.safetensors", {"format": "pt"})
+        shutil.copy(out / "checkpoint.safetensors", run.path("shape/model.safetensors"))
+        run.init("--tokenizer=bytes", "--tokens=7680", model="shape")
+        shutil.copy(run.path("run.initial.safetensors"), out)
+
+
 def stop_gracefully(run):
     # With the coordinator gone, the workers keep their steps and do not leave the run.
     for process in (run.coordinator, *run.workers.values()):
@@ -352,6 +373,8 @@ def store(out, run_file, worker_file, interrupt):
         harness.run([*KINDS[out.name].program, out / "initial.safetensors"], check=True)
     if out.name == "transformers":
         write_initial_file(out)
+    if out.name == "pretrained":
+        write_pretrained_initial_file(out)
     with open_run(out) as run:
         if fast:
             first_run.check(run, "int2" if out.name == "fast_two_bits" else "int4")
@@ -365,7 +388,7 @@ def store(out, run_file, worker_file, interrupt):
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)
-    if fast or out.name == "transformers":
+    if fast or out.name in ("transformers", "pretrained"):
         compress_directories(out)
     # Record how the release itself resumes the run.
     with open_run(out) as run:
@@ -403,6 +426,7 @@ def main():
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
         "fast_two_bits": (FAST_TWO_BITS, OWN_SHARD, stop_in_mid_sync),
         "transformers": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
+        "pretrained": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
         "init": (None, WITHOUT_DATA, stop_amid_spread_snapshots),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):

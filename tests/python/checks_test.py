@@ -228,6 +228,10 @@ class Checks(unittest.TestCase):
         self.optimizer = Averaged(self.model.parameters())
         self.warned("Averaged keeps a second set of weights .'z' of 0.weight")
 
+    def test_a_schedule_free_optimiser_is_refused_on_entering(self):
+        self.optimizer.param_groups[0]["train_mode"] = True
+        self.refused("schedule-free", between=self.fail)
+
     def test_a_copy_that_every_step_makes_anew_is_no_second_set(self):
         self.optimizer = Sharp(self.model.parameters())
         self.accepted(steps=3 * INTERVAL)
@@ -258,7 +262,7 @@ class Checks(unittest.TestCase):
         self.warned("because the learning rate is 0")
 
     def test_a_loop_without_backward(self):
-        self.warned("has seen no gradient", trained=net())
+        self.refused("has seen no gradient", trained=net())
 
     def test_all_groups_count_in_the_learning_rate(self):
         layers = (self.model[0], 0.0), (self.model[2], 0.01)

@@ -39,6 +39,19 @@ CHANGED = {"exclude": ["teacher", "head.bias"]}
 
 
 class Entries(unittest.TestCase):
+    def test_a_mask_that_the_model_makes_again_for_a_longer_input_is_local(self) -> None:
+        def masked() -> Net:
+            model = Net()
+            model.register_buffer("mask", torch.ones(2, 2, dtype=torch.bool).tril())
+            longer = torch.ones(8, 8, dtype=torch.bool).tril()
+            model.register_forward_pre_hook(lambda *_: setattr(model, "mask", longer))
+            return model
+
+        with Run(masked(), rounds=2) as run:
+            start(run, INTERVAL + 1, masked())
+            start(run, None, masked())
+            self.assertEqual(run.folded(), 2 * INTERVAL * 8)
+
     def test_each_is_listed_and_the_constants_are_checked_and_exported(self) -> None:
         model = Mixed()
         with Run(model) as run:

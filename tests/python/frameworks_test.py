@@ -102,6 +102,19 @@ class Lightning(unittest.TestCase):
         self.assertEqual(next(iter(trainer.optimizers[0].state.values()))["step"], len(seen))
         torch.testing.assert_close(first.rates, [0.01 * (15 - n) / 16 for n in range(8)])
 
+    def test_a_rollback_ends_training_and_a_restart_returns_to_its_rows(self):
+        def roll_back(count):
+            if count == 2 * INTERVAL - 1:
+                run.coordinator.kill()
+                run.must("rollback", run.path("state"), "--to", "1")
+                run.start_coordinator()
+
+        with Run(Module(), rounds=2) as run:
+            with self.assertRaisesRegex(diloco.TemporaryDilocoError, "returns to their rows"):
+                fit(run, Module(roll_back), DataLoader(ROWS))
+            fit(run, again := Module(), DataLoader(ROWS))
+        self.assertEqual(again.seen, [[4], [5], [6], [7]])
+
     def test_a_continued_epoch_is_validated_and_its_last_accumulation_stepped(self):
         class Validated(Module):
             def val_dataloader(self):

@@ -488,6 +488,22 @@ class Notices(unittest.TestCase):
         with Run(make(True)) as run:
             job(run, 2, rank_main)
 
+    def test_a_sync_that_unties_two_stages_is_an_error(self) -> None:
+        model = nn.Sequential(nn.Embedding(4, 3), nn.Linear(3, 4, bias=False))
+        model[1].weight = nn.Parameter(model[0].weight.detach().clone())
+
+        def rank_main() -> None:
+            stage = (model[:1], model[1:])[dist.get_rank()]
+            optimizer = torch.optim.SGD(stage.parameters(), lr=0.1)
+            with self.assertRaisesRegex(diloco.DilocoError, "untied 0.weight and 1.weight"):
+                with run.worker([stage], optimizer) as worker:
+                    for _ in worker.batches([0]):
+                        stage[0].weight.grad = torch.ones(4, 3)
+                        optimizer.step()
+
+        with Run(model, sync={"fragments": 2}) as run:
+            job(run, 2, rank_main)
+
     def test_different_values_are_not_silently_loaded_into_a_tied_tensor(self) -> None:
         model = nn.Sequential(nn.Embedding(4, 3), nn.Linear(3, 4, bias=False))
         model[1].weight = model[0].weight

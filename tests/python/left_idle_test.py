@@ -1,8 +1,10 @@
 """idle_timeout ends the loop on every rank."""
 
+import os
 import unittest
+from unittest import mock
 
-from support import Net, Run, adam, data, step
+from support import Net, Run, adam, data, diloco, step
 
 
 def train(run, after_step=lambda _: None, **options):
@@ -24,6 +26,14 @@ class LeftIdle(unittest.TestCase):
             run.must("resume")
             with self.assertNoLogs("diloco", "WARNING"):
                 self.assertEqual(train(run, idle_timeout=1), (False, True))
+
+    def test_an_adapter_that_leaves_idle_asks_for_a_requeue(self):
+        with Run(model := Net(), workers=2) as run:
+            self.enterContext(mock.patch.dict(os.environ, DILOCO_RETRY_FILE=run.path("retry")))
+            with run.worker(model, adam(model), idle_timeout=1) as worker:
+                pass
+            self.assertRaises(diloco.TemporaryDilocoError, worker._require_finish, "")
+            self.assertTrue(os.path.exists(run.path("retry")))
 
     def test_every_rank_learns_of_it(self):
         def rank_main(*_):

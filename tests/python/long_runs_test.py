@@ -39,6 +39,53 @@ def serve(run: Run, state: str) -> None:
     run.start_coordinator()
 
 
+def roll_back(run: Run, version: int) -> None:
+    run.coordinator.kill()
+    run.must("rollback", run.path("state"), "--to", str(version))
+    run.start_coordinator()
+
+
+class Undone(unittest.TestCase):
+    def test_a_restarted_loop_returns_to_the_undone_batches(self) -> None:
+        with Run(Net(), rounds=3) as run:
+            train(run, None)
+            roll_back(run, 1)
+            self.assertEqual(train(run, None)[0], list(range(4, 12)))
+
+    def test_a_running_loop_returns_to_them(self) -> None:
+        for version in (0, 1):
+            model, seen = Net(), []
+            optimizer = adam(model)
+            loader = DataLoader(torch.arange(BATCHES), shuffle=True)
+            with Run(model, rounds=4) as run, run.worker(model, optimizer) as worker:
+                for batch in worker.batches(loader):
+                    seen.append(int(batch))
+                    step(model, optimizer, batch)
+                    if len(seen) == 3 * INTERVAL:
+                        roll_back(run, version)
+                self.assertEqual(repeats(run), "")
+            kept = version * INTERVAL
+            self.assertCountEqual(seen[:kept] + seen[kept - BATCHES :], range(BATCHES))
+
+
+class Extended(unittest.TestCase):
+    def test_a_schedule_of_the_script_must_begin_again(self) -> None:
+        def train_with(schedule: Any, steps: int | None) -> None:
+            with run.worker(model, schedule.optimizer) as worker:
+                for batch in itertools.islice(worker.batches(data(0)), steps):
+                    step(model, schedule.optimizer, batch)
+                    schedule.step()
+
+        model, linear = Net(), torch.optim.lr_scheduler.LinearLR
+        with Run(model, rounds=2) as run:
+            train_with(decayed := linear(adam(model), 1.0, 0.1, 2 * INTERVAL), None)
+            run.must("set", "train.tokens", str(20 * ROUND))
+            with self.assertRaisesRegex(diloco.DilocoError, "extended.*diloco.scheduler"):
+                train_with(decayed, None)
+            self.assertEqual(run.folded(), 2 * ROUND)
+            train_with(torch.optim.lr_scheduler.ConstantLR(adam(model), 0.1, 5), 2 * INTERVAL)
+
+
 class LongRuns(unittest.TestCase):
     def assert_reports(self, run: Run, cause: str, *loops: int, **options: Any) -> None:
         with self.assertLogs("diloco", "INFO") as logs:

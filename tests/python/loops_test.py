@@ -170,7 +170,7 @@ class Models(unittest.TestCase):
         def train():
             with run.worker(model, optimizer) as worker:
                 for _ in worker.batches(iter(range(5 * INTERVAL))):
-                    model(torch.tensor([[-1e3], [1e3]]))
+                    model(torch.tensor([[-1e3], [1e3]])).sum().backward()
                     optimizer.step()
 
         with Run(model, rounds=2, sync={"up": "fp16"}) as run:

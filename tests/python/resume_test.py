@@ -241,6 +241,19 @@ class State(unittest.TestCase):
             model = Net()
             with self.warns("passes over batches"), run.worker(model, adam(model)) as worker:
                 next(itertools.islice(worker.batches(data(0)), 3, None))
+            with self.assertRaisesRegex(diloco.DilocoError, 'passes over.*resume="state"'):
+                with run.worker(model, adam(model)) as worker:
+                    next(itertools.islice(worker.batches(data(0)), 300, None))
+
+    def test_lost_local_weights_are_refused_unless_the_script_supplies_them(self):
+        with Run() as run:
+            diloco.save_initial(Net(), run.initial, exclude="blocks.3")
+            run.start_coordinator()
+            start(run, 1, exclude="blocks.3")
+            shutil.rmtree(run.path("site-0", "python"))
+            with self.assertRaisesRegex(diloco.DilocoError, 'blocks.3.*lost.*resume="data"'):
+                start(run, 0, exclude="blocks.3")
+            start(run, 0, exclude="blocks.3", resume="data")
 
     def test_a_script_may_look_at_batches_before_it_trains(self):
         with Run(Net()) as run:

@@ -143,8 +143,9 @@ class NamedTensors(unittest.TestCase):
             with run.worker(model, optimizer) as worker:
                 for _ in worker.batches([0]):
                     self.assertGreater(model.running_var.min(), 0)
-                    model(torch.randn(512, 256) / 2)
+                    model(torch.randn(512, 256) / 2).mean().backward()
                     optimizer.step()
+                    optimizer.zero_grad()
         self.assertAlmostEqual(model.running_var.mean().item(), 0.25, delta=0.02)
 
     def straggle(self, others_steps):

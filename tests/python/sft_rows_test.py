@@ -17,6 +17,7 @@ import torch
 from support import Run, harness
 
 from diloco.sft import __main__ as sft
+from diloco.sft.cache import close_downloads
 
 import sft_support
 import transformers
@@ -76,6 +77,33 @@ class Rows(Case):
             self.assertTrue(self.prepared(f"--dataset_name {name}").train_dataset.cache_files)
         [own] = Path(self.home.path("cache")).iterdir()
         self.assertEqual(own.stat().st_mode & 0o777, 0o700)
+
+    def test_an_offline_mixture_finds_hub_data_in_the_shared_cache_and_adds_nothing(self) -> None:
+        write_rows("hub.jsonl", [chat("q", "hub")])
+        write_rows("own.jsonl", [chat("q", "own")])
+        shared = Path(self.home.path("cache"), "team___chats")
+        prepared = sft.datasets.load_dataset("json", data_files="hub.jsonl", split="train")
+        files = Path(prepared.cache_files[0]["filename"]).parent
+        shutil.copytree(files, version := shared / "default/0.0.0/abc")
+        (version / "json-train.arrow").rename(version / "chats-train.arrow")
+        before = sorted(shared.rglob("*"))
+        sources = "[{path: team/chats}, {path: json, data_files: own.jsonl}]"
+        Path("mixture.yaml").write_text(f"datasets: {sources}\n")
+        rows = self.prepared("--config mixture.yaml").train_dataset
+        self.assertCountEqual(self.texts(rows), ["q>hub\x04", "q>own\x04"])
+        self.assertEqual(sorted(shared.rglob("*")), before)
+
+    def test_the_downloads_of_a_private_dataset_are_closed(self) -> None:
+        hub = Path(self.home.path("hub"))
+        self.enterContext(mock.patch("datasets.config.HF_HUB_OFFLINE", False))
+        self.enterContext(mock.patch("huggingface_hub.constants.HF_HUB_CACHE", hub))
+        self.enterContext(mock.patch("huggingface_hub.get_token"))
+        for name in ("public", "private"):
+            about = mock.Mock(private=name == "private", gated=False)
+            with mock.patch("huggingface_hub.dataset_info", return_value=about):
+                close_downloads(mock.Mock(repo_id=f"team/{name}"))
+        modes = {each.name: each.stat().st_mode & 0o777 for each in hub.iterdir()}
+        self.assertEqual(modes, {"datasets--team--private": 0o700})
 
     def test_each_file_of_a_directory_is_a_text_and_is_read_again_after_an_edit(self) -> None:
         os.mkdir("books")
@@ -176,7 +204,7 @@ class Rows(Case):
     def test_a_cut_answer_late_in_a_stream_is_an_error(self) -> None:
         write_rows("rows.jsonl", [chat("q", "a")] * 150 + [chat("q", "a long answer")])
         rows = self.prepared("--dataset_name rows.jsonl --dataset_streaming --max_length 8")
-        self.assertRaisesRegex(sft.DilocoError, "--accept_rows cut", list, rows.train_dataset)
+        self.assertRaisesRegex(sft.DilocoError, "to continue it.*cut$", list, rows.train_dataset)
 
     def test_validation_rows_stay_when_rows_are_added(self) -> None:
         rows = [chat("q", f"{n:03}") for n in range(200)]
@@ -219,6 +247,13 @@ class Rows(Case):
         with self.assertLogs("diloco", "WARNING") as logs:
             self.prepared(flags, {"format": 3, "epoch_steps": 50, "examples": 800})
         self.assertIn("has 40 sequences, and init was given --examples 800", logs.output[0])
+
+    def test_a_run_without_a_record_of_its_first_rows_does_not_fail_for_them(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a")])
+        for plan_format in (2, 3):
+            with mock.patch("diloco.sft.plan.Coverage") as coverage:
+                self.prepared("--dataset_name rows.jsonl", {"format": plan_format, "steps": 1})
+            self.assertEqual(coverage.call_args.args[1], plan_format == 3)
 
     def test_a_run_of_an_earlier_release_keeps_its_rows(self) -> None:
         Path("lines.txt").write_text("".join(f"{n}\n" for n in range(10)))

@@ -108,12 +108,14 @@ class Callback(unittest.TestCase):
         joined.train()
         self.assertEqual(joined.watch.rates, self.plain.watch.rates)
 
-    def test_a_schedule_that_cannot_follow_the_run_is_reported(self) -> None:
-        joined = trainer(self.cluster)
-        joined.lr_scheduler = torch.optim.lr_scheduler.StepLR(joined.create_optimizer(), 5)
-        with self.assertLogs("diloco", "WARNING") as logs:
-            joined.train()
-        self.assertIn("StepLR", logs.output[0])
+    def test_a_schedule_of_pytorch_catches_up_after_a_restart(self) -> None:
+        first, second = trainer(self.cluster, max_steps=INTERVAL), trainer(self.cluster)
+        for each in (first, second):
+            each.lr_scheduler = torch.optim.lr_scheduler.StepLR(each.create_optimizer(), 1, 0.5)
+        self.assertRaisesRegex(diloco.DilocoError, "ended before the run", first.train)
+        second.train()
+        rates = first.watch.rates + second.watch.rates
+        self.assertEqual(rates, [rates[0] / 2**step for step in range(len(rates))])
 
     def test_sigterm_is_reported(self) -> None:
         joined = trainer(self.cluster)

@@ -16,12 +16,11 @@ from typing import Any, Unpack
 import torch
 from transformers import IntervalStrategy, Trainer, TrainerCallback, set_seed
 
-from ._adapters.callback import enter, leave, leave_data_alone, log_metrics
+from ._adapters.callback import end_if_undone, enter, leave, leave_data_alone, log_metrics
 from ._adapters.frameworks import replaced
 from ._adapters.trainer_schedule import TrainerSchedule
-from ._base.errors import DilocoError, TemporaryDilocoError
+from ._base.errors import DilocoError
 from ._base.log import logger
-from ._base.retry import request_retry
 from ._base.watchdog import notify
 from ._data.fingerprint import dataset_digest
 from ._data.loader import Loader
@@ -108,7 +107,7 @@ class DilocoCallback(TrainerCallback):
 
     def on_step_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         self._follow_run()
-        self._data.check_lineage()
+        end_if_undone(self._worker)
         if not self._worker.running:
             control.should_training_stop = True
         elif not self._worker._reader and (state.epoch or 0) > 1:
@@ -131,6 +130,7 @@ class DilocoCallback(TrainerCallback):
     def _prepare(self, loader: Any) -> None:
         trainer, session = self._trainer, self._worker._session
         self._schedule = TrainerSchedule(trainer, session)
+        self._worker._rates_follow_run |= self._schedule.follows_run
         self._follow_run()
         self._data = _Data(self._worker, loader, trainer.args, trainer.state)
         self._wrap(trainer, "training_step", self._training_step)
@@ -270,14 +270,11 @@ class _Data:
 
     def __init__(self, worker: Worker, loader: Any, args: Any, state: Any) -> None:
         self._reader: Reader[Any] | None = None
-        self._session, self._lineage = worker._session, worker._session._lineage
         base = getattr(loader, "base_dataloader", None)
         # Rank 0 then reads one batch for each rank, and sends it there.
         is_dispatched = hasattr(loader, "split_batches")
         ranks = worker._session.ranks
         self._reads = ranks.size if is_dispatched and not loader.split_batches else 1
-        if worker._session.resume:
-            worker._session.resume.return_to_undone(self._lineage, worker.version)
         if state.global_step:
             leave_data_alone(worker, "the Trainer resumes from its own checkpoint")
         elif getattr(loader, "skip_batches", 0):
@@ -297,16 +294,6 @@ class _Data:
     def count_batch(self) -> None:
         if self._reader:
             self._reader.use(self._reads)
-
-    def check_lineage(self) -> None:
-        """Ends training once steps have been undone, since only a restart returns to their rows."""
-        session = self._session
-        if session.running and session._lineage != self._lineage:
-            request_retry()
-            raise TemporaryDilocoError(
-                "the run was restored, rolled back or forked, and has lost steps of this site; "
-                "start this site again, so that it returns to their rows"
-            )
 
     def _check_accumulation(self, reader: Reader[Any], loader: Any, steps: int) -> None:
         """The Trainer steps an incomplete accumulation only at the end of a whole epoch."""

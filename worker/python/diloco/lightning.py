@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import torch
 
-from ._adapters.callback import enter, leave, leave_data_alone, log_metrics
+from ._adapters.callback import end_if_undone, enter, leave, leave_data_alone, log_metrics
 from ._base.errors import DilocoError
 from ._data.loader import Loader
 from ._data.reader import Reader
@@ -87,6 +87,7 @@ class DilocoCallback(Callback):
             # Lightning has divided the loss for the accumulation.
             self.worker.log(loss=loss * trainer.accumulate_grad_batches)
         self.worker._report_step()
+        end_if_undone(self.worker)
         if not self.worker.running:
             trainer.should_stop = True
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None

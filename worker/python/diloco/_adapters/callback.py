@@ -10,7 +10,8 @@ from numbers import Real
 
 import torch
 
-from .._base.errors import DilocoError
+from .._base.errors import DilocoError, TemporaryDilocoError
+from .._base.retry import request_retry
 from .._worker.worker import Worker
 
 # A framework may not tell its callbacks that training has raised. The cell that is then run
@@ -42,6 +43,17 @@ def leave_data_alone(worker: Worker, reason: str, is_fault: bool = False) -> Non
     """Keeps a restart from moving the loader, and gives the reason for its report."""
     if worker._session.resume:
         worker._session.resume.leave_data_alone(reason, is_fault)
+
+
+def end_if_undone(worker: Worker) -> None:
+    """Ends training once steps have been undone, since only a restart returns to their rows."""
+    session = worker._session
+    if session.take_new_lineage() and session.ranks.any(worker._reader is not None):
+        request_retry()
+        raise TemporaryDilocoError(
+            "the run was restored, rolled back or forked, and has lost steps of this site; "
+            "start this site again, so that it returns to their rows"
+        )
 
 
 def leave(worker: Worker, failure: type[BaseException] | None) -> None:

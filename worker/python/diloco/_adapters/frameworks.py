@@ -69,6 +69,7 @@ class FrameworkWorker(Worker):
     """
 
     _step_method: tuple[object, str]
+    _rates_follow_run = True
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
         super().__exit__(failure)

@@ -2,7 +2,10 @@
 
 import functools
 import math
+import warnings
 from typing import Any
+
+from torch.optim.lr_scheduler import LRScheduler, ReduceLROnPlateau
 
 from .._base.log import logger
 from .._worker.session import Session
@@ -13,7 +16,8 @@ class TrainerSchedule:
     """Moves the Trainer's schedule to the run's progress.
 
     The callback in huggingface.py calls `follow` before each step. This covers the schedules of
-    transformers and DeepSpeed's warm-ups, and warns of any other.
+    transformers and DeepSpeed's warm-ups. Any other that counts steps keeps its own length, and
+    catches up with the run.
     """
 
     def __init__(self, trainer: Any, session: Session) -> None:
@@ -26,7 +30,10 @@ class TrainerSchedule:
         self._is_deepspeed = hasattr(self._own, "inverse_log_warm_up")
         self._is_trainers = trainer._created_lr_scheduler or trainer.is_deepspeed_enabled
         is_constant = trainer._created_lr_scheduler and trainer.args.lr_scheduler_type == "constant"
-        if session.ranks.leads and not (self._is_known or self._is_deepspeed or is_constant):
+        self.follows_run = self._is_known or self._is_deepspeed or is_constant
+        self._counts_steps = isinstance(self._own, LRScheduler) and hasattr(self._own, "last_epoch")
+        self._counts_steps &= not (self.follows_run or isinstance(self._own, ReduceLROnPlateau))
+        if session.ranks.leads and not (self.follows_run or self._counts_steps):
             logger.warning(
                 "the schedule (%s) knows neither the run's length nor its progress, so sites that "
                 "join late or restart get other rates; use one such as lr_scheduler_type='cosine'",
@@ -51,6 +58,10 @@ class TrainerSchedule:
             own.last_epoch = self.step - 1
             own._step_count += 1  # Otherwise PyTorch warns of a step before the first.
             own.step()
+        elif self._counts_steps and self._session.running and own.last_epoch < self.step:
+            with warnings.catch_warnings(action="ignore"):  # PyTorch expects optimiser steps.
+                for _ in range(self.step - own.last_epoch):
+                    own.step()
 
     def _warmup_steps(self, own: int) -> int:
         """Returns a short warm-up for an extension in which the Trainer's is absent or too long."""

@@ -50,7 +50,9 @@ class Marks:
         Returns the position of the newest remaining mark, or 0. It is None if none was deleted.
         """
         known, has_dropped = self._positions(), False
-        while known:
+        # If earlier marks have been pruned, the oldest is nearer than the first row.
+        fewest = 1 if version and len(known) >= _MOST_MARKS else 0
+        while len(known) > fewest:
             saved = load_saved(self.path(known[-1]))
             before = saved.get("lineage", lineage)
             if before == lineage or not before.startswith(run) or saved["version"] < version:

@@ -35,6 +35,10 @@ class Repeats:
         if self.prints:
             notify(f"the data of this worker repeats: {cause}")
 
+    def note_return(self, reader: Reader[Any]) -> None:
+        """A reader that returns to undone steps begins no further pass."""
+        self._readers.add(reader)
+
     def note_step(self, reader: Reader[Any]) -> None:
         """Only a step counts, because a script may look at batches without training on them."""
         if reader.epoch > 0 and reader.used > 0:

@@ -91,7 +91,9 @@ class Entries:
         own = [name for name, watch in self.unchanged.items() if watch.differs(in_full)]
         if not (self._has_any and self._ranks.any(bool(own))):
             return False
-        reports = self._ranks.collect({name: self.treatments[name] for name in own})
+        # A buffer that changes its shape is a mask or a table that the model makes for its input.
+        kinds = {n: "local" if self.unchanged[n].is_resized() else self.treatments[n] for n in own}
+        reports = self._ranks.collect(kinds)
         found = {name: treatment for report in reports for name, treatment in report.items()}
         trained = self._ranks.collect([name for name in own if not self.unchanged[name].is_late()])
         late = set(found).difference(*trained)
@@ -122,6 +124,7 @@ class _Watch:
         tensor = stored_part(slot.held)
         self._stamp, self._checksum = _stamp(slot.held), _checksum(tensor)
         self._sample = self._sample_at_step = _sample(tensor).clone()
+        self._shape = slot.held.shape
         self._was_written_by_step = False
         # At a step, FSDP2 may have the gathered weight in the slot.
         self._sharded = slot.held if slot.is_fsdp else None
@@ -136,6 +139,9 @@ class _Watch:
         self._was_written_by_step = _stamp(held) != self._stamp
         if in_full and _checksum(tensor) != self._checksum:
             self.may_be_late = False
+
+    def is_resized(self) -> bool:
+        return self.slot.kind == "buffer" and self.slot.held.shape != self._shape
 
     def is_late(self) -> bool:
         """Whether the change that `differs` has found had left no sign by the last step."""

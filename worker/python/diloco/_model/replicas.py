@@ -41,6 +41,8 @@ class Replicas:
         self._parameters = parameters
         self._ranks = ranks
         self._starts: dict[int, Values] | None = None
+        self._may_have_ties = False
+        self._ties: list[list[str]] = []  # Training has kept these equal until the current sync.
         self._groups = [
             (name, holders, boxes is whole.sources)
             for name, whole in parameters.catalog.tensors.items()
@@ -70,6 +72,18 @@ class Replicas:
         )
 
     def warn_of_ties(self) -> None:
+        """Equal values may also be untied copies, so only `note_start` can be sure of a fault."""
+        ties = self._find_ties()
+        self._may_have_ties = bool(ties)
+        if ties and self._ranks.leads:
+            logger.warning(
+                "%s are equal on different ranks, but the run takes them for separate "
+                "tensors, so a sync may untie them. %s",
+                " and ".join(ties[0]),
+                TIE_ADVICE,
+            )
+
+    def _find_ties(self) -> list[list[str]]:
         """Looks for a copy of an embedding on another stage. Other layers often begin as clones."""
         tensors = self._parameters.catalog.tensors
         tables = {name for name, whole in tensors.items() if whole.kind == "embedding"}
@@ -82,27 +96,32 @@ class Replicas:
             if len(np.unique(values)) > 1:
                 own.setdefault((shard.box, values.tobytes()), set()).add(shard.name)
         reports = self._ranks.collect(own)
-        if not self._ranks.leads:
-            return
+        ties = []
         for key in dict.fromkeys(key for report in reports for key in report):
             groups = [report[key] for report in reports if key in report]
             names = set().union(*groups)
             if names & tables and names not in groups:
-                logger.warning(
-                    "%s are equal on different ranks, but the run takes them for separate "
-                    "tensors, so a sync may untie them. %s",
-                    " and ".join(sorted(names)),
-                    TIE_ADVICE,
-                )
-                return
+                ties.append(sorted(names))
+        return ties
 
     def note_start(self) -> None:
         """Call this before each step, so that a sync's changes are not taken for training."""
+        if self._ties:
+            ties, self._ties = self._ties, []
+            kept = self._find_ties()
+            if untied := [names for names in ties if names not in kept]:
+                raise DilocoError(
+                    f"a sync has untied {' and '.join(untied[0])}, which training had kept equal "
+                    f"on different ranks. {TIE_ADVICE}, and begin a new run"
+                )
         if self._awaits_training and self._starts is None:
             self._starts = {number: self._sample(number) for number in self._own_sources()}
 
     def check_trained_alike(self) -> None:
         """Until training has moved a weight, this looks for tensors that only began equal."""
+        if self._may_have_ties and not self._ties:
+            self._ties = self._find_ties()
+            self._may_have_ties = bool(self._ties)
         starts, self._starts = self._starts, None
         if starts is None:
             return

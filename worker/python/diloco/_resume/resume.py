@@ -11,6 +11,7 @@ import contextlib
 import functools
 import os
 import shutil
+import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -60,7 +61,8 @@ class Resume:
     `note_step` after each step. Before each update or checkpoint, the session calls `mark`, and
     `save` if `save_is_due`.
 
-    Every rank makes the same calls. A failure to save or to load is only a warning.
+    Every rank makes the same calls. A failure to save or to load is only a warning, unless it
+    loses trained weights.
     """
 
     def __init__(
@@ -141,7 +143,31 @@ class Resume:
         if position is not None:
             self._pending = None
             self._find_place(position)
-            self._seeks = bool(position or version)  # Version 0 begins with the first row.
+            self._seeks = bool(position)  # Otherwise the data begins again with its first row.
+
+    def rewind(self, reader: Reader[Any], lineage: str, version: int) -> bool:
+        """Moves a new reader to the first undone step of a loop that has kept running.
+
+        Only the ranks whose loaders can begin again call this. It returns whether it has succeeded.
+        """
+        outcome = Outcome("no place in the data was saved")
+        if not self._keeps_data:
+            return False
+        with self._reported("read"):
+            self._marks.drop_undone(lineage[:RUN_DIGITS], lineage, version)
+            at, ranks, place = self._marks.newest(sys.maxsize) or (0, self._ranks.size, None)
+            if place and ranks == self._ranks.size:
+                with self._ranks.activity.excused():
+                    outcome = seek(reader, place, self._ranks.rank)
+            elif not at and "write" not in self._failed:
+                outcome = Outcome()
+        if outcome.refusal:
+            self._warn(f"the batches of the undone steps are skipped, because {outcome.refusal}")
+        elif self._ranks.leads:
+            notify("the run has lost steps of this worker, which returns to their batches")
+        for difference in outcome.differences:
+            self._warn(f"the data does not continue exactly: {difference}", on_every_rank=True)
+        return not outcome.refusal
 
     def seek(self, reader: Reader[Any], framework: str = "") -> None:
         """Returns the reader to the saved place. `framework` describes its data for format 1.
@@ -389,11 +415,14 @@ class Resume:
             cause = f"the number of ranks that share it changed from {shards} to {self._shards()}"
         else:
             cause = "the ranks do not all have the same save"
-        losses = [] if finished else ["the optimiser starts without its state"]
-        if self._local.trainable:
-            losses.append(self._untrained())
-        if losses:
-            self._warn(f"{' and '.join(losses)}, because {cause}")
+        if trained := sorted(set().union(*self._ranks.collect(self._local.trainable))):
+            raise DilocoError(
+                f"the training of {listed_names(trained)} (exclude=) would be lost, because "
+                f"{cause}. Start with the earlier scratch directory and ranks, or pass "
+                'resume="data" to continue with the script\'s values'
+            )
+        if not finished:
+            self._warn(f"the optimiser starts without its state, because {cause}")
 
     def _untrained(self) -> str:
         return f"{listed_names(self._local.trainable)} (exclude=) keep the script's values"

@@ -227,13 +227,12 @@ class Drift:
                 f"{names} have not changed in {self._steps} steps, and the optimiser has none of "
                 "the model's parameters; pass the model that it trains"
             )
-        if not self._saw_gradient:
-            self._warn(
-                "gradient",
+        if self._saw_rate and not self._saw_gradient:
+            raise DilocoError(
                 f"{names} have not changed in {self._steps} steps, because the optimiser has seen "
-                "no gradient; call backward() before step(), and zero_grad() after it",
+                "no gradient; call backward() before step(), and zero_grad() after it"
             )
-        elif not self._saw_rate:
+        if not self._saw_rate:
             self._warn(
                 "rate",
                 f"{names} have not changed in {self._steps} steps, because the learning rate is "
@@ -265,7 +264,7 @@ class Drift:
             )
 
     def _find_copies(self) -> None:
-        """Looks for state that follows the weights, as a schedule-free optimiser's does."""
+        """Looks for state that follows the weights, as Lookahead's or an average does."""
         self._copies = []
         for track in self._tracks:
             for key in self._optimizers.state_of(track.tensor):

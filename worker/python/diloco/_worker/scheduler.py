@@ -3,7 +3,6 @@
 The worker calls the scheduler whenever the run's progress changes, and again when it leaves.
 """
 
-import gc
 import math
 from collections.abc import Callable
 from typing import Any
@@ -14,6 +13,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._model.optimizers import OneOrMore, Optimizers
+from .own_schedule import schedulers_of
 from .worker import Worker
 
 _DECAYS: dict[str, Callable[[float], float]] = {
@@ -39,6 +39,7 @@ class RunScheduler(LRScheduler):
         self._is_active = self._has_warned = False
         self._retire_earlier_schedulers()
         self._set_rates()
+        worker._rates_follow_run = True
         worker._listeners.append(self._follow)
         worker._on_leaving.append(self._release)
 
@@ -128,15 +129,10 @@ def _set_rate(group: dict[str, Any], rate: float) -> None:
 
 
 def _other_scheduler(optimizers: Optimizers) -> str:
-    """Names another scheduler of these optimisers, or returns an empty text.
-
-    An optimiser does not know its schedulers, so this searches all live objects.
-    """
-    groups = set(map(id, optimizers.groups()))
-    for each in gc.get_objects():
-        if issubclass(type(each), LRScheduler) and not isinstance(each, RunScheduler):
-            if groups & set(map(id, getattr(vars(each).get("optimizer"), "param_groups", ()))):
-                return f"the scheduler {type(each).__name__}"
+    """Names another scheduler of these optimisers, or returns an empty text."""
+    for each in schedulers_of(optimizers):
+        if not isinstance(each, RunScheduler):
+            return f"the scheduler {type(each).__name__}"
     return ""
 
 

@@ -97,6 +97,8 @@ class Session:
         self._joined = False
         self.stopping = False
         self._lineage = ""
+        self._is_new_lineage = False
+        self._stepped_on = "", 0  # The lineage and the version of the last step.
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # This exchange has saved the state for a restart.
         self._hooks: Callable[[], None] | None = None
@@ -130,6 +132,7 @@ class Session:
                 self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
                 with ranks.activity.excused():
                     self.resume.restore(self.position, self._lineage, self.finished)
+                self.resume.return_to_undone(self._lineage, self.version)
                 self.entries.check()  # A tensor that has been restored must be saved again.
                 if self.finished:
                     self.resume.note_finish(self._lineage)
@@ -141,6 +144,7 @@ class Session:
         # The losses include those of any batches that a GradScaler has skipped.
         losses = list(filter(math.isfinite, losses)) or losses
         self._has_stepped = True
+        self._stepped_on = self._lineage, self.version
         # Summed over the ranks, the two flags count the ranks that log tokens and that stop.
         flags = [1 if tokens else 0, 1 if self.stopping else 0]
         own = [sum(losses), len(losses), sum(tokens), *flags, *self.figures.take_validation()]
@@ -163,6 +167,11 @@ class Session:
         report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
         figures = self._figures(*validation)
         self._exchange(report | figures | {"data_repeats": self.repeats.cause})
+
+    def take_new_lineage(self) -> bool:
+        """Whether a restore, rollback or fork has come since the last call, and steps follow."""
+        is_new, self._is_new_lineage = self._is_new_lineage, False
+        return is_new and self.running
 
     def check_mapping(self, when: str) -> None:
         self.streams.synchronize()
@@ -497,6 +506,7 @@ class Session:
     def _note_version(self, request: Message) -> None:
         """Records a new version of the global model, and finds the hooks that are due."""
         before, self.version = self.version, request["version"]
+        self._is_new_lineage |= self._joined and request["lineage"] != self._lineage
         self._lineage, self.site = request["lineage"], Site(**request["site"])
         if self._joined:
             self._hooks = self.hooks_for(before, request["finished"])
@@ -529,7 +539,7 @@ class Session:
     def _mark(self, position: int, saves: bool) -> None:
         """Records the place in the data, and with `saves` the other state for a restart."""
         assert self.resume
-        self.resume.mark(position, self._lineage, self.version)
+        self.resume.mark(position, *self._stepped_on)
         if saves:
             reshard(self._options.model)
             with self.ranks.activity.excused():

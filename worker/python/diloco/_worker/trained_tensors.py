@@ -32,6 +32,11 @@ class Membership:
         self._names = {slot.name for slot in selection.slots()}
 
     def check(self) -> None:
+        if any("train_mode" in group for group in self._optimizers.groups()):
+            raise DilocoError(
+                "a schedule-free optimiser keeps a second set of weights, which undoes each sync "
+                "and which exports would lack; use one such as AdamW, with diloco.scheduler"
+            )
         slots = list(self._selection.slots())
         ids = {id(slot.held) for slot in slots}
         if gone := [slot for slot in self._selection.synced if id(slot.held) not in ids]:

@@ -17,6 +17,7 @@ from .._base.bridge import Message
 from .._base.errors import DilocoError, TemporaryDilocoError
 from .._base.log import logger
 from .._base.ranks import world_size
+from .._base.retry import request_retry
 from .._base.signals import on_sigterm
 from .._data.loader import Loader
 from .._data.random import random_state, set_random_state
@@ -29,11 +30,13 @@ from .._model.tensors import Exclude, Model, as_module, check_finite, exclusions
 from .._resume.resume import Parts
 from .figures import Number
 from .flatten import Patterns, flatten_patterns
+from .own_schedule import OwnSchedule
 from .session import Session
 from .session_options import Options
 
 _STALLED_COUNT = 1000
 _LATE_STEPS = 10
+_MAX_UNTRAINED = 100  # Neither a GradScaler nor a script's look at its data takes so many steps.
 
 
 @dataclass(frozen=True)
@@ -94,6 +97,7 @@ class Worker:
     """
 
     _hidden: list[str] | None = None  # An adapter's default for `flatten`.
+    _rates_follow_run = False  # `diloco.scheduler` or an adapter sets them.
 
     def __init__(
         self,
@@ -177,6 +181,7 @@ class Worker:
         self._late_steps = 0
         self._position_was_read = False
         self._has_stepped = False
+        self._own_schedule: OwnSchedule | None = None
         self._has_quit = False  # The loop has ended although the run wanted another step.
 
     @property
@@ -260,7 +265,8 @@ class Worker:
         """Yields batches, epoch after epoch, until the run ends or this worker is stopped.
 
         An iterator, which cannot be restarted, also ends the loop when it is exhausted. After a
-        restart, a loader with the same data is advanced to where the worker stopped.
+        restart, a loader with the same data is advanced to where the worker stopped. After a
+        restore or a rollback, it returns to the batches of the undone steps.
         """
         if not self._cleanup:
             raise DilocoError("call batches() inside `with diloco.Worker(...) as worker:`")
@@ -274,14 +280,21 @@ class Worker:
         try:
             self._read_with(reader)
             usual = reader.most_per_step if reader.is_resumed else -1
-            for taken, batch in enumerate(repeated(reader, self._may_seek)):
-                if 0 < taken == usual and not self._position_was_read:
-                    self._check_for_second_seek()
+            batches = enumerate(repeated(reader, self._may_seek))
+            while numbered := next(batches, None):
+                taken, batch = numbered
+                if usual > 0 and taken in (usual, _MAX_UNTRAINED * usual):
+                    self._check_for_second_seek(is_certain=taken > usual)
                 self._count_idle("batches")
                 yield batch
                 self._report_step()
                 if not self._session.running:
                     return
+                if self._session.take_new_lineage() and (rewound := self._rewound(reader)):
+                    if self._reporter is reader:
+                        self._reporter = rewound
+                    reader = self._reader = rewound
+                    batches = enumerate(repeated(reader, self._may_seek))
         finally:
             # A notebook keeps an interrupted loop alive, perhaps until the next one has begun.
             if self._reporter is reader:
@@ -358,6 +371,8 @@ class Worker:
         )
         if self._has_quit and not self._session.stopping:
             raise DilocoError(f"{problem}; raise the limit ({limits}), and start it again")
+        if self.left_idle:  # The script cannot reach its own exit with 75.
+            request_retry()
         raise TemporaryDilocoError(f"{problem}; start it again to resume")
 
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
@@ -425,6 +440,9 @@ class Worker:
             session.resume.note_step(self._reader)
         if session.running:
             self._check_for_repeats(is_first)
+        if session.running and not self._rates_follow_run:
+            self._own_schedule = self._own_schedule or OwnSchedule(self._options.optimizers)
+            self._own_schedule.check(session.progress, is_extended=session.site.warmup > 0)
         self._unreported_lr = self._stepped_lr = rate
         if self._reporter is None:
             self._report_step()
@@ -515,6 +533,17 @@ class Worker:
         if self._session.resume:
             self._session.resume.seek(reader, framework)
 
+    def _rewound(self, reader: Reader[Batch]) -> Reader[Batch] | None:
+        """Returns a reader of the same loader that is at the first undone step, if it can be."""
+        session = self._session
+        if not (session.resume and reader.loader.is_rewindable):
+            return None
+        rewound: Reader[Batch] = Reader(reader.loader)
+        if not session.resume.rewind(rewound, session._lineage, session.version):
+            return None
+        session.repeats.note_return(rewound)
+        return rewound
+
     def _is_untrained(self) -> bool:
         tensors = self._options.optimizers.tensors()
         return not self._has_stepped and all(tensor.grad is None for tensor in tensors)
@@ -522,10 +551,14 @@ class Worker:
     def _may_seek(self) -> bool:
         return self._position_was_read and self._is_untrained()
 
-    def _check_for_second_seek(self) -> None:
-        if self._is_untrained():
-            logger.warning(
-                "the loop passes over batches without training, although batches() has already "
-                "skipped the data that was trained on. If the script skips it too, data is lost: "
-                'pass resume="state"'
-            )
+    def _check_for_second_seek(self, is_certain: bool) -> None:
+        if self._position_was_read or not self._is_untrained():
+            return
+        problem = (
+            "the loop passes over batches without training, although batches() has already "
+            "skipped the data that was trained on. If the script skips it too, data is lost: "
+            'pass resume="state"'
+        )
+        if is_certain:
+            raise DilocoError(problem)
+        logger.warning("%s", problem)

@@ -136,7 +136,8 @@ def _refuse_cut(args: trl.SFTConfig, row: dict[str, Any]) -> bool:
     if any(_cuts(row["labels"], args)):
         raise DilocoError(
             f"a row of the stream has {len(row['labels'])} tokens, and --max_length would cut its "
-            "trained text; raise it, or give --accept_rows cut"
+            "trained text. The run keeps its finished rounds: to continue it, repeat this site's "
+            "command with a larger --max_length, or with --accept_rows cut"
         )
     return True
 

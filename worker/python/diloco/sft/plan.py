@@ -77,7 +77,8 @@ def train(trainer: Any) -> Coverage:
         text = f"this site reads its rows once in {steps} steps"
         if "steps" in plan:
             text += f", so the planned {plan['steps']} steps are {plan['steps'] / steps:.2f} passes"
-            is_whole_pass = plan["steps"] >= steps and not legacy
+            # The releases that wrote earlier plans kept no record of the rows.
+            is_whole_pass = plan["steps"] >= steps and plan.get("format", 1) >= PLAN_FORMAT
         if trainer.is_world_process_zero():
             notify(f"{text}; sites weigh {'by their data' if epoch_steps else 'equally'}")
     elif not legacy and trainer.args.train_sampling_strategy != "sequential":

@@ -19,6 +19,7 @@ from .._adapters.frameworks import replaced
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.watchdog import notify
+from .cache import close_downloads
 from .files import Decoder, check_files, listed
 from .text import EDGES, load_texts
 
@@ -238,6 +239,7 @@ def _load_mixture(mixture: Any, args: trl.SFTConfig, decoder: Decoder) -> Any:
 def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfig) -> Any:
     """Checks and prints the files. Returns the builder, with the format that `datasets` chose."""
     builder = datasets.load_dataset_builder(**options)
+    close_downloads(builder)
     files = {str(name): list(each) for name, each in (builder.config.data_files or {}).items()}
     root = options.get("data_dir") or ""
     if os.path.isdir(options["path"]):

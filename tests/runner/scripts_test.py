@@ -34,9 +34,11 @@ HARMLESS = {
     "tests/CMakeLists.txt": {"docs*"},
     "tests/docs/CMakeLists.txt": {"docs*"},
     "tests/e2e/alerts_test.yml": {"docs*"},
+    "worker/python/diloco/sft/files.py": {"*.md"},
     "worker/python/diloco/sft/output.py": {"*.md"},
-    "worker/python/diloco/sft/rows.py": {"*.md"},
+    "worker/python/diloco/sft/rows.py": {"*.md", "README.md"},
     "worker/python/diloco/train/initial.py": {"docs/python.md"},
+    "worker/python/diloco/train/trial.py": {"docs/python.md"},
 }
 
 

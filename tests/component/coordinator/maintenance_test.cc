@@ -89,6 +89,7 @@ TEST_CASE("a full disk waits for prune, and deletes no kept model") {
   run.clock.Advance(absl::Seconds(1));
   REQUIRE(Eventually([&] { return !run.Has(HealthFinding::kDisk); }));
   run.fs.set_space(UINT64_MAX);
+  run.JoinAll();  // The workers have been silent for half an hour.
   run.Train(1);
   // The journal now has what the marks have said.
   REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));

@@ -38,7 +38,7 @@ class Guides(guide.Case):
         return {name: NAME}
 
     def test_operations_and_monitoring(self):
-        change, salvage = blocks("sh", guide.page("docs/operations.md"))
+        change, prune, salvage = blocks("sh", guide.page("docs/operations.md"))
         back_up = blocks("sh", guide.page("docs/recovery.md"))[0]
         # The page's other blocks start ssh and Docker.
         (reports,) = (b for b in blocks("sh", guide.page("docs/monitoring.md")) if "dilococtl" in b)
@@ -57,6 +57,7 @@ class Guides(guide.Case):
         settings = self.shell(remote + "dilococtl set --list", self.dir)
         self.assertRegex(settings, r"sync\.interval .*\b100 ")
 
+        self.shell(prune, self.dir)
         copy, restore = back_up.split("dilococtl restore")
         self.shell(copy, self.dir)
         self.assertEqual(self.cluster.coordinator.terminate(), 0)

@@ -117,8 +117,8 @@ class Layouts(Case):
             self.assertEqual(self.files(ordinary), ordinary.split())
 
     def test_token_shards_of_several_splits_are_refused_until_settled(self):
-        for name in ("train", "val"):
-            self.write(f"t/web_{name}_0.bin", bytes([1, 0, 2, 0, 3, 0]) * 500)
+        for name, last in (("train", 3), ("val", 4)):
+            self.write(f"t/web_{name}_0.bin", bytes([1, 0, 2, 0, last, 0]) * 500)
         local = "train-local --steps 1 --seq-len 16 --data t/web_train_0.bin t/web_val_0.bin"
         self.assertIn("t/web_val_0.bin: named like", self.worker(local, code=2))
         self.worker(f"{local} --split train")

@@ -434,12 +434,17 @@ absl::StatusOr<std::vector<std::string>> AccessControl::Revoke(
   for (const auto& [member, identity] : all.identities) {
     if (identity.revoked) changed.identities[member] = identity;
   }
-  RETURN_IF_ERROR(Commit(changed));
+  // A revocation holds at once, even if a full disk cannot store it.
+  const absl::Status stored = Store(changed);
+  Publish(changed);
   if (on_revoked_) {
     // The registry may not know the name: see Registry::Check.
     if (std::ranges::count(known, name) == 0) on_revoked_(name);
     std::ranges::for_each(known, on_revoked_);
   }
+  RETURN_IF_ERROR(WithContext(
+      stored, name + " is barred only until the coordinator restarts, so "
+                     "revoke it again once this is mended"));
   if (!known.empty()) return known;
   if (config_.tls == TlsMode::kFiles) return std::vector{name};
   return absl::NotFoundError(absl::StrCat(
@@ -509,14 +514,21 @@ Registry AccessControl::RegistryWithCallers() const {
 
 absl::Status AccessControl::Commit(const Registry& changed) {
   if (changed == *registry()) return absl::OkStatus();
+  RETURN_IF_ERROR(Store(changed));
+  Publish(changed);
+  return absl::OkStatus();
+}
+
+absl::Status AccessControl::Store(const Registry& changed) {
   RETURN_IF_ERROR(WriteRegistry(JoinPath(dir_, kRegistryName), changed));
-  if (const absl::Status copied = copy_ ? copy_() : absl::OkStatus();
-      !copied.ok())
-    return absl::UnavailableError(copied.message());
+  const absl::Status copied = copy_ ? copy_() : absl::OkStatus();
+  return copied.ok() ? copied : absl::UnavailableError(copied.message());
+}
+
+void AccessControl::Publish(const Registry& changed) {
   auto published = std::make_shared<const Registry>(changed);
   MutexLock lock(&mu_);
   registry_.swap(published);
-  return absl::OkStatus();
 }
 
 absl::StatusOr<std::string> AccessControl::Certify(

@@ -107,7 +107,12 @@ class AccessControl {
   AccessControl(SecurityConfig config, const std::string& state_dir,
                 Clock* clock, MetricsRegistry* metrics);
 
+  // Commit stores a changed registry, and then publishes it to the calls.
   absl::Status Commit(const Registry& changed)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(change_mu_);
+  absl::Status Store(const Registry& changed)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(change_mu_);
+  void Publish(const Registry& changed)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(change_mu_);
   // Issues a certificate and records its start in `identity`, which the caller
   // must then commit.

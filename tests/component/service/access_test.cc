@@ -1,9 +1,11 @@
 // Every RPC against every kind of caller, over real TLS.
 #include <grpcpp/generic/generic_stub.h>
 
+#include <filesystem>
 #include <future>
 #include <set>
 
+#include "absl/strings/match.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "common/security/session_tag.h"
@@ -270,6 +272,21 @@ TEST_CASE_METHOD(SecureServer, "only a replacing token takes a name in use") {
   CHECK(access->Authorise(member, "Join").ok());
   REQUIRE(access->Revoke("site-c").ok());
   CHECK_FALSE(in_use("site-c"));
+}
+
+TEST_CASE_METHOD(SecureServer, "a revocation holds before it can be stored") {
+  const auto member = access->Identify(Issue(&ca, "a", "worker").chain).value();
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string path = dir.File("state/security/registry.json");
+  REQUIRE(Enrol(Invite("b", 1)).ok());
+  const std::string before = ReadFile(fs, path).value();
+  REQUIRE(fs->Remove(path).ok());
+  REQUIRE(fs->CreateDirs(path).ok());
+  CHECK(absl::StrContains(access->Revoke("a").status().message(), "barred"));
+  CHECK_FALSE(access->Authorise(member, "Join").ok());
+  std::filesystem::remove(path);
+  access->Revoke("a").IgnoreError();
+  CHECK(ReadFile(fs, path).value() != before);
 }
 
 TEST_CASE_METHOD(SecureServer, "a restored run admits only what is confirmed") {

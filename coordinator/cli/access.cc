@@ -9,6 +9,7 @@
 #include "common/base/clock.h"
 #include "common/base/environment.h"
 #include "common/base/host_name.h"
+#include "common/base/host_port.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/config/field_table.h"
@@ -17,6 +18,7 @@
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "common/security/http_proxy.h"
+#include "common/security/tls_probe.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/nearby_run.h"
 #include "coordinator/cli/new_owner.h"
@@ -32,10 +34,12 @@ std::string CredentialsDir(const Invocation& invocation) {
   // The run in this directory is meant, unless another address is given.
   constexpr char kOwn[] = "state/operator";
   const absl::StatusOr<Credentials> own = LoadCredentials(kOwn);
-  return own.ok() && (!invocation.Has("coordinator") ||
-                      invocation.coordinator == own->coordinator)
-             ? kOwn
-             : "";
+  if (!own.ok()) return "";
+  const std::string& given = invocation.coordinator;
+  const bool is_own = given == own->coordinator ||
+                      (IsLoopback(given) && IsLoopback(own->coordinator) &&
+                       PortOfAddress(given) == PortOfAddress(own->coordinator));
+  return is_own || !invocation.Has("coordinator") ? kOwn : "";
 }
 
 template <typename Request, typename Response>

@@ -4,6 +4,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/cause.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/channel.h"
 #include "common/rpc/status_codec.h"
@@ -16,8 +17,9 @@ absl::Status Explained(const absl::Status& status,
                        const std::string& coordinator) {
   const absl::Status error =
       ExplainTlsFailure(status, CredentialsInUse().get(), coordinator);
-  // A proxy's failure comes with its own advice.
-  if (absl::IsUnavailable(error) &&
+  // A proxy's failure comes with its own advice, as does a key that waits for
+  // confirmation.
+  if (absl::IsUnavailable(error) && CauseOf(error) != Cause::kRecovering &&
       !absl::StartsWith(error.message(), "the proxy ")) {
     return absl::Status(
         error.code(),

@@ -59,6 +59,14 @@ class Slips(unittest.TestCase):
             self.assertIn("replaced by a later enrolment", site.log())
             cluster.wait_log(cluster.coordinator, "replaced the certificate of site")
 
+    def test_any_name_of_this_machine_gets_the_credentials_of_the_run_here(self):
+        with SecureCluster() as cluster:
+            cluster.start_coordinator()
+            for host in ("127.0.0.1", "localhost"):
+                command = [harness.CTL, "status", "--coordinator", f"{host}:{cluster.port}"]
+                done = harness.run(command, cwd=cluster.dir)
+                self.assertEqual(done.returncode, 0, done.stderr)
+
     def test_an_island_and_its_coordinator_outlive_their_terminals(self):
         with harness.Cluster(workers=1, rounds=harness.ENDLESS) as cluster:
             cluster.start_coordinator()

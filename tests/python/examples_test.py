@@ -68,7 +68,9 @@ class Examples(unittest.TestCase):
             self.assertLess(float(words[-1]), float(words[2]) - 1)
             tensors = run.export()
             loaded = MixtralForCausalLM.from_pretrained(run.path("export"))
-            torch.testing.assert_close(dict(loaded.state_dict()), tensors, rtol=0, atol=0)
+            loaded.save_pretrained(run.path("again"))
+            again = load_file(run.path("again/model.safetensors"))
+            torch.testing.assert_close(again, tensors, rtol=0, atol=0)
 
     def test_cnn(self):
         with short_run(40) as run:

@@ -197,7 +197,8 @@ class Meeting(unittest.TestCase):
                 train(run)
             for stranger in strangers:
                 with stranger, contextlib.suppress(ConnectionResetError):
-                    self.assertEqual(stranger.recv(1), b"")
+                    # A stranger gets at most the frames of a nonce and of a refusal.
+                    self.assertIn(len(stranger.makefile("rb").read()), (0, 36, 40))
 
         strangers: list[socket.socket] = []
         with Run(make(), rounds=1) as run:

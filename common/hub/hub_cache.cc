@@ -26,6 +26,14 @@ std::set<std::string> FilesKnownByName() {
   return names;
 }
 
+// The exports of a model for images or sound carry these.
+bool IsProcessorFile(const std::string& file) {
+  return file == "processor_config.json" ||
+         file == "preprocessor_config.json" ||
+         file == "video_preprocessor_config.json" ||
+         file == "chat_template.json";
+}
+
 std::string AbsenceMark(const HubName& pinned, const std::string& file) {
   return pinned.InCache(absl::StrCat(".no_exist/", pinned.revision, "/", file));
 }
@@ -72,7 +80,7 @@ std::vector<std::string> FilesBesideWeights(
   const std::set<std::string> known = FilesKnownByName();
   std::vector<std::string> wanted;
   for (const std::string& file : files) {
-    if (known.contains(file) ||
+    if (known.contains(file) || IsProcessorFile(file) ||
         (file == kWeightsIndex && !files.contains(kWeightsFile)) ||
         (DirName(file) == kChatTemplateDir &&
          IsPlainFileName(FlatFileName(file)))) {
@@ -173,7 +181,9 @@ SnapshotGaps FindSnapshotGaps(FileSystem* fs, const HubName& pinned) {
     }
   }
   for (const std::string& file : FilesBesideWeights(files)) {
-    if (!cached(file) && !fs->Exists(AbsenceMark(pinned, file))) {
+    // A run needs no processor, so a cache without one is complete.
+    if (!cached(file) && !IsProcessorFile(file) &&
+        !fs->Exists(AbsenceMark(pinned, file))) {
       gaps.files.push_back(file);
     }
   }

@@ -30,6 +30,7 @@ class HubNames(Case):
         self.write_chat_tokenizer()
         base = self.dir / "base"
         self.files = {str(p.relative_to(base)): p.read_bytes() for p in base.rglob("*.*")}
+        self.files["preprocessor_config.json"] = b"{}"
         self.hub = Hub()
         self.addCleanup(self.hub.close)
         self.commit = self.hub.publish(self.files)
@@ -232,6 +233,7 @@ class HubNames(Case):
         (self.repo / "trees").mkdir()
         tree = {"format_version": 1, "files": dict.fromkeys(self.files, {})}
         (self.repo / f"trees/{self.commit}.json").write_text(json.dumps(tree))
+        (self.snapshot / "preprocessor_config.json").unlink()
         self.assertNotIn("lack", self.check())
         (self.snapshot / "chat_template.jinja").unlink()
         self.assertIn("lacks chat_template.jinja", self.check(code=2))

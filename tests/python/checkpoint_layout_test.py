@@ -11,6 +11,8 @@ from unittest import mock
 
 import torch
 import transformers
+from families_test import shape_of
+from mixtures_test import HASHED, INDEXED
 from safetensors.torch import load_file, save_file
 from support import Run, diloco
 from transformers_run import LLAMA, SHAPES
@@ -39,6 +41,10 @@ FAMILIES: dict[str, dict[str, Any]] = {
     "gpt_oss": MIXTURE | {"num_local_experts": 4, "intermediate_size": 32},
     "granitemoe": MIXTURE | {"num_local_experts": 4},
     "nemotron_h": ROUTED | MAMBA | {"hybrid_override_pattern": "ME*", "chunk_size": 8},
+    "minimax_m2": MIXTURE | {"num_local_experts": 4},
+    "deepseek_v4": HASHED | TOKENS | {"index_n_heads": 2, "index_head_dim": 16},
+    "glm_moe_dsa": INDEXED | TOKENS,
+    "inkling2_text": shape_of("inkling2_text") | {"unpadded_vocab_size": 250},
     "gpt2": SHAPES["gpt2"] | TOKENS,
     "gpt_neox": LLAMA,
     "gemma3": {
@@ -66,7 +72,7 @@ def new_model(family: str) -> Any:
         auto = transformers.AutoModelForImageTextToText
     model = auto.from_config(config, dtype=torch.bfloat16)
     for tensor in model.state_dict().values():  # Equal values would hide a confusion.
-        tensor.normal_(std=0.05)
+        tensor.normal_(std=0.05) if tensor.is_floating_point() else tensor.random_(4)
     return model
 
 
@@ -82,6 +88,7 @@ class Cuts(unittest.TestCase):
                 "swapped": torch.cat(a.chunk(2, 1)[::-1], 1),
                 "rotary": b.view(3, 2, 2, 3, 5).transpose(2, 3).reshape(36, 5),
                 "scalar": b[2, 3, 4],
+                "padded": torch.cat([a, a.new_zeros(2, 12, 5)]),
             }
 
         given = {name: torch.randn(3, 12, 5) for name in "ab"}
@@ -138,6 +145,12 @@ class Exports(Case):
         wanted = transformers.AutoModelForCausalLM.from_pretrained(source, dtype=torch.float32)
         diloco.load_export(model := new_model("glm4_moe").float(), out)
         torch.testing.assert_close(model.state_dict(), wanted.state_dict(), rtol=0, atol=0)
+
+    def test_a_routing_bias_that_transformers_rounds_keeps_its_digits(self) -> None:
+        source, stored = self.save("minimax_m2")
+        name = min(name for name in stored if name.endswith("correction_bias"))
+        stored[name] = torch.linspace(6.98, 7.02, 4)
+        self.assert_returns(source, stored)
 
     def test_a_new_model_is_saved_as_its_family_saves_it(self) -> None:
         source, stored = self.save("glm4_moe")

@@ -3,6 +3,7 @@
 The test prints each family's outcome, and the counts. FAMILIES=llama,gpt2 selects some.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -17,7 +18,7 @@ import transformers
 from safetensors import safe_open
 from transformers.models.auto.modeling_auto import MODEL_FOR_CAUSAL_LM_MAPPING_NAMES
 
-from diloco.train import architecture, trainer
+from diloco.train import architecture, initial, trainer
 
 LAYERS = 4
 MAX_PARAMETERS = 8_000_000
@@ -38,6 +39,7 @@ SIZES = {
     r".*(head_dim|d_head|head_size|kv_channels|_rank|per_layer_input)": 16,
     r".*(hidden_size|intermediate_size.*|ffn_dim|_inner|embed_dim|embedding_(size|dim))": 32,
     r"d_model|n_embd|d_ff|dff|emb_dim|lru_width|word_embed_proj_dim|d_embed": 32,
+    r"adapter_(in_dim|out_dim|input_size)|hidden_size_global": 32,
     r"mamba_d_ssm": 64,
     r"ngram_vocab_size.*": 64,
 }
@@ -45,12 +47,17 @@ SIZES = {
 _INDEXER = {"indexer_kv_heads": 1, "indexer_n_heads": 2, "indexer_head_dim": 16}
 _INDEXER |= {"indexer_budget": 8, "indexer_compress_ratio": 2}
 _GEMMA = {"enable_moe_block": True, "num_experts": 4, "top_k_experts": 2}
+_ASSISTANT = {"hidden_size_per_layer_input": 0, "vocab_size_per_layer_input": 0}
+_ASSISTANT |= {"num_hidden_layers": LAYERS, "num_kv_shared_layers": LAYERS}
 CHANGES: dict[str, dict[str, Any]] = {
     "bailing_hybrid": {"num_expert_group": 1},
+    "blt": {"encoder_hash_byte_group_vocab": 64},
     "cohere_compass_text": {"rope_parameters": {"full_attention": {"rope_theta": 1e4}}},
     "dbrx": {"attn_config": {"kv_n_heads": 1, "rope_theta": 1e4, "clip_qkv": 8}},
     "dory": {"n_input_layers": 2, "n_recurrent_layers": None, "n_output_layers": 0},
     "gemma4_text": _GEMMA | {"moe_intermediate_size": 16},
+    "gemma4_assistant": _ASSISTANT,
+    "gemma4_unified_assistant": _ASSISTANT,
     "kolibri1_1": {"index_layers": None, "index_num_heads": 1},
     "lfm2_moe": {"layer_types": ["conv", "full_attention"] * 2},
     "mamba2": {"num_heads": 4},
@@ -62,7 +69,8 @@ CHANGES: dict[str, dict[str, Any]] = {
     "zamba2": {
         "attention_hidden_size": 64,
         "mamba_headdim": 16,
-        "layers_block_type": ["hybrid"] * 4,
+        "layers_block_type": ["hybrid"] * LAYERS,
+        "hybrid_layer_ids": list(range(LAYERS)),
     },
     "zaya": {"num_experts_per_tok": 1},
     **dict.fromkeys(("qwen4", "qwen4_exp", "qwen4_moe"), _INDEXER),
@@ -99,29 +107,29 @@ def shrunk(values: dict[str, Any]) -> dict[str, Any]:
 
 
 def shape_of(family: str) -> dict[str, Any]:
-    values = json.loads(transformers.AutoConfig.for_model(family).to_json_string(use_diff=False))
-    shape = shrunk(values)
+    # The defaults of Gemma's assistant fail its own checks.
+    given = {"text_config": dict(_ASSISTANT)} if family == "gemma4_assistant" else {}
+    config = transformers.AutoConfig.for_model(family, **given)
+    shape = shrunk(json.loads(config.to_json_string(use_diff=False)))
     (shape.get("text_config") or shape).update(CHANGES.get(family, {}))
     return shape
 
 
 class Sweep(train_test.TrainerCase):
     def outcome(self, family: str) -> tuple[str, str]:
-        try:
-            shape = shape_of(family)
-            with architecture.configuration(shape) as config, torch.device("meta"):
-                is_causal = (
-                    type(config.get_text_config()) in transformers.MODEL_FOR_CAUSAL_LM_MAPPING
-                )
-                if is_causal and not config.is_encoder_decoder:
-                    size = architecture.build(config.get_text_config(), False).num_parameters()
-                    assert size <= MAX_PARAMETERS, f"{size} parameters"
-        except Exception as error:
-            return "no small shape", repr(error)
+        shape = shape_of(family)
+        with (
+            contextlib.suppress(architecture.UsageError),
+            architecture.configuration(shape) as config,
+            torch.device("meta"),
+        ):
+            model = architecture.build(initial._language_model(config, self.source), False)
+            self.assertLessEqual(model.num_parameters(), MAX_PARAMETERS)
         code, printed = self.init("--from-scratch", "--tokenizer=own", shape=shape)
         if code:
             reason = printed.splitlines()[-1].replace(str(self.source), "")
-            return "no small shape" if "cannot build or run" in reason else "refused", reason
+            self.assertNotIn("cannot build or run", reason)  # An invalid shape judges nothing.
+            return "refused", reason
         file = safe_open(self.home / "initial.safetensors", "pt")
         description = json.loads(file.metadata()["diloco.file.trainer.json"])
         weights = {name: file.get_tensor(name).clone() for name in file.keys()}

@@ -5,6 +5,7 @@ import multiprocessing
 from typing import Any
 from unittest import mock
 
+import families_test
 import torch
 import torch.distributed as dist
 import train_test
@@ -12,7 +13,7 @@ import transformers
 from torch.distributed.tensor import DTensor
 from transformers_run import LLAMA, SHAPES
 
-from diloco.train import routers, trainer
+from diloco.train import find_routers, routers, trainer
 
 SIZES = {key: value for key, value in LLAMA.items() if key != "head_dim"}
 EXPERTS = {"n_routed_experts": 8, "num_experts_per_tok": 2, "moe_intermediate_size": 16}
@@ -170,6 +171,14 @@ class Trial(Case):
         check(*self.site(*written))
         self.on_two_shards(written, check)
 
+    def test_a_router_without_scores_is_named(self) -> None:
+        self.enterContext(mock.patch.object(find_routers, "read_choice", side_effect=IndexError))
+        self.pretrained(BY_BIAS)
+        for flags, wanted in (((), 0), (("--from-scratch",), 2)):
+            code, printed = self.init(*flags)
+            self.assertEqual(code, wanted, printed)
+            self.assertIn("layers.*.mlp.gate returns no score", printed)
+
     def test_a_tokenizer_resizes_every_table_of_tokens(self) -> None:
         shape = LLAMA | {"model_type": "gemma4_text", "global_head_dim": 16}
         shape |= {"vocab_size_per_layer_input": 5000, "hidden_size_per_layer_input": 16}
@@ -177,3 +186,8 @@ class Trial(Case):
         description, weights = self.written(*flags, shape=shape)
         self.assertEqual([len(v) for k, v in weights.items() if "embed_tokens" in k], [99, 99])
         self.assertEqual(json.loads(description["config"])["vocab_size_per_layer_input"], 99)
+
+    def test_a_tokenizer_resizes_a_head_that_has_its_own_size(self) -> None:
+        flags = ("--from-scratch", "--tokenizer=other", "--tokenizer-size=99")
+        _, weights = self.written(*flags, shape=families_test.shape_of("inkling2_text"))
+        self.assertEqual(len(weights["lm_head.weight"]), 99)

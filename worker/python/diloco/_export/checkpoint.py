@@ -18,7 +18,7 @@ from safetensors import safe_open
 
 from .._base.log import logger
 from .._model.tensors import identity, listed_names
-from .cuts import Cut, assemble, scatter, sources_of, with_sources
+from .cuts import Cut, assemble, scatter, sources_of, with_sources, without_padding
 from .layout import BOTH_16_BITS, Layout, plain_cuts, saved_cuts
 
 DEQUANTISED = ("mxfp4", "fp8", "mxfp8")  # transformers can dequantise these methods.
@@ -100,8 +100,8 @@ class Checkpoint:
         )
         return Layout()
 
-    def restore_precision(self, model: Any, layout: Layout) -> None:
-        """Undoes the rounding of tensors that `from_pretrained` has cast to the model's type."""
+    def restore_precision(self, model: Any, layout: Layout, dtypes: dict[str, torch.dtype]) -> None:
+        """Undoes the rounding of tensors that `from_pretrained` has cast to their `dtypes`."""
         tensors = model.state_dict(keep_vars=True)
         rounded = [
             (name, source)
@@ -109,8 +109,8 @@ class Checkpoint:
             for source in set(sources_of(cut)) & tensors.keys()
             if name in self._stored
             and name not in self._scales
-            and tensors[source].dtype in _16_BITS
-            and tensors[source].dtype != self._stored[name].dtype
+            and dtypes[source] in _16_BITS
+            and dtypes[source] != self._stored[name].dtype
         ]
         for name, source in rounded:
             values = tensors[source].data = tensors[source].data.float().contiguous()
@@ -169,7 +169,7 @@ class Checkpoint:
             ]
             if not forms:
                 absent[name] = cut
-            elif self._equals(forms[0], assemble(cut, state)):
+            elif self._equals(forms[0], without_padding(cut, assemble(cut, state))):
                 found[forms[0]] = cut
                 left.remove(forms[0])
             else:

@@ -17,7 +17,7 @@ Tensors = dict[str, torch.Tensor]
 
 # A part is one strided copy. `read` and `write` each have an offset, and a stride for each size.
 Part = TypedDict("Part", {"from": str, "sizes": list[int], "read": list[int], "write": list[int]})
-# A cut either names a whole tensor, or has a shape and parts.
+# A cut either names a whole tensor, or has a shape and parts. Padding, which no part writes, is 0.
 Cut = TypedDict(
     "Cut",
     {
@@ -51,7 +51,8 @@ def trace_cuts(convert: Callable[[Tensors], Tensors], shapes: dict[str, Shape]) 
             if id(tensor) in names:
                 cuts[name] = {"from": names[id(tensor)]}
             else:
-                parts = list(_parts(tracer, tensor, sources))
+                if not (parts := list(_parts(tracer, tensor, sources))):
+                    raise NotACutError(f"transformers makes up {name}")
                 cuts[name] = {"shape": list(tensor.shape), "parts": parts}
     return cuts
 
@@ -75,6 +76,14 @@ def assemble(cut: Cut, sources: Mapping[str, torch.Tensor]) -> torch.Tensor:
         values = _window(sources[part["from"]].contiguous(), part["sizes"], part["read"])
         _window(whole, part["sizes"], part["write"]).copy_(values)
     return whole
+
+
+def without_padding(cut: Cut, values: torch.Tensor) -> torch.Tensor:
+    """Drops as many of the last rows of a cut's `values` as its parts leave unwritten."""
+    if "from" in cut or not values.ndim:
+        return values
+    written = sum(math.prod(part["sizes"]) for part in cut["parts"])
+    return values[: written // values[0].numel()]
 
 
 def scatter(cut: Cut, values: torch.Tensor, name: str, source: torch.Tensor) -> None:
@@ -107,7 +116,9 @@ class _Tracer(TorchDispatchMode):
         name = function.overloadpacket.__name__
         if function._schema.is_mutable:
             raise NotACutError(f"transformers calls {name}")
-        if name in _COPIES:
+        if name == "new_zeros":  # This padding is a source without a name.
+            self._sources[result.untyped_storage()] = len(self._sources)
+        elif name in _COPIES:
             self._joins[result.untyped_storage()] = result, [arguments[0]], 0
         elif name in _JOINS:
             axis = (arguments[1] if len(arguments) > 1 else 0) % result.ndim
@@ -161,6 +172,8 @@ def _parts(tracer: _Tracer, tensor: torch.Tensor, sources: list[str]) -> Iterato
         else:
             _check_box(tracer, tensor, box, lines)
             number, read = divmod(int(lines[0][0]), 1 << _SOURCE_BITS)
+            if number >= len(sources):
+                continue
             write = sum(int(index) * stride for index, stride in zip(corner, strides, strict=True))
             sizes, reads, writes = zip(*_merged(loops), strict=True)
             yield {

@@ -121,12 +121,21 @@ def _code_of(values: dict[str, Any], path: Path, is_trusted: bool) -> Path | Non
 
 def _language_model(whole: Any, path: Path) -> Any:
     """Returns the configuration of a causal language model, which may be part of another."""
-    config = whole.get_text_config()
+    try:
+        config = whole.get_text_config()
+    except ValueError:  # It has both an encoder and a decoder of text.
+        config = None
     has_head = type(config) in library().MODEL_FOR_CAUSAL_LM_MAPPING or hasattr(config, "auto_map")
     if getattr(whole, "is_encoder_decoder", False) or not has_head:
         raise UsageError(
             f"{path}: {whole.model_type!r} is no causal language model; train it with your own "
             "loop (docs/python.md)"
+        )
+    shared = getattr(config, "num_kv_shared_layers", None)
+    if shared and shared >= config.num_hidden_layers:
+        raise UsageError(
+            f"{path}: {whole.model_type!r} reads the keys and values of another model in every "
+            "layer; train it with your own loop (docs/python.md)"
         )
     if config is not whole:
         print("The run trains only this model's language model.", file=sys.stderr)

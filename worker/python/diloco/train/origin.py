@@ -41,6 +41,8 @@ class Origin:
         firsts: dict[object, str] = {}
         tensors = model.state_dict()
         ours = {names[n]: firsts.setdefault(identity(tensors[n]), n) for n in tensors}
+        # The trial step widens a routing bias, whose values may have been rounded by then.
+        self._dtypes = {name: tensor.dtype for name, tensor in tensors.items()}
         self._checkpoint = Checkpoint(source)
         self.layout = self._checkpoint.layout(loaded, ours)
         self.files: dict[str, str] = {}
@@ -54,4 +56,4 @@ class Origin:
 
     def restore_precision(self, model: Any) -> None:
         """Call this last, since a model with tensors of several types may not run."""
-        self._checkpoint.restore_precision(model, self.layout)
+        self._checkpoint.restore_precision(model, self.layout, self._dtypes)

@@ -25,6 +25,7 @@ from .find_routers import candidates, fill_tables, find_routers
 # Some parts, such as those that compress the context, act only on longer sequences.
 _TRIAL_LENGTHS = (64, 512)
 _MAX_SPARE_ROWS = 1024  # A table may have some rows for padding or for prompts.
+_VOCABULARY_KEYS = ("vocab_size", "unpadded_vocab_size")
 _OWN_LOOP = "train it with your own loop (docs/python.md)"
 
 
@@ -32,7 +33,7 @@ def resize_vocabulary(config: Any, size: int) -> None:
     """Sets the size of every table of tokens in a new model's configuration."""
     old = config.vocab_size
     for key, value in config.to_dict().items():
-        is_size = key.startswith("vocab_size") or (key.endswith("vocab_size") and value == old)
+        is_size = key.startswith(_VOCABULARY_KEYS) or (key.endswith("vocab_size") and value == old)
         if is_size and isinstance(value, int) and value > 0:
             setattr(config, key, size)
     config.vocab_size = size
@@ -47,8 +48,7 @@ def examine(model: Any, is_new: bool, runs_code: bool) -> tuple[dict[str, Router
         idle = _idle_parameters(model, is_new)
         routers = find_routers(model, idle, is_new)
         frozen = sorted(idle - {router["bias"] for router in routers.values()})
-        if is_new:
-            _check_balanced(model, routers)
+        _check_balanced(model, routers, is_new)
         if is_new and frozen:
             _check_nothing_stays_random(model, frozen, runs_code)
     if sum(model.get_parameter(name).nbytes for name in frozen) > _MOST_FROZEN_BYTES:
@@ -137,15 +137,19 @@ def _check_token_tables(model: Any) -> None:
             model(input_ids=ids, use_cache=False)
 
 
-def _check_balanced(model: Any, routers: dict[str, Router]) -> None:
+def _check_balanced(model: Any, routers: dict[str, Router], is_new: bool) -> None:
+    """A pretrained router has learnt to spread its tokens, so only a new one is refused."""
     unread = [name for name, _, _ in candidates(model) if name not in routers]
     is_mixture = measure.active_parameters(model) < model.num_parameters()
-    if unread or (is_mixture and not routers):
+    if not unread and (routers or not is_mixture):
+        return
+    reason = f"{_parts(unread) or 'their router'} returns no score for each"
+    if is_new:
         raise UsageError(
-            f"the experts cannot be balanced, because {_parts(unread) or 'their router'} returns "
-            f"no score for each, so some would stay random; start from a pretrained model, or "
-            f"{_OWN_LOOP}"
+            f"the experts cannot be balanced, because {reason}, so some would stay random; start "
+            f"from a pretrained model, or {_OWN_LOOP}"
         )
+    print(f"The run neither balances nor counts some experts, because {reason}.", file=sys.stderr)
 
 
 class _Influence(TorchFunctionMode):

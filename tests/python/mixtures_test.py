@@ -77,13 +77,14 @@ class Balancing(Case):
             lambda *seen: chosen.append(seen[2][2])
         )
         self.step(made, "evaluate")
+        self.step(made, lr=0)  # A site times its steps in this way.
         self.assertFalse(biases(model).any())
-        self.assertGreater(self.step(made)["expert_load"], 1)
+        self.assertGreater(self.step(made, lr=1e-3)["expert_load"], 1)
         counts = chosen[-1].flatten().bincount(minlength=8)
         wanted = 1e-3 * torch.sign(counts.float().mean() - counts)
         torch.testing.assert_close(biases(model)[0], wanted - wanted.mean(), rtol=0, atol=0)
         model.lm_head.register_forward_hook(lambda *hooked: hooked[2] * float("inf"))
-        self.step(made)
+        self.step(made, lr=1e-3)
         torch.testing.assert_close(biases(model)[0], wanted - wanted.mean(), rtol=0, atol=0)
 
     def test_retries_recomputation_and_shards_change_nothing(self) -> None:
@@ -91,10 +92,10 @@ class Balancing(Case):
         for router in written[0]["routers"].values():
             router["loss_weight"] = 5.0
         made, whole = self.site(*written)
-        wanted = self.step(made)
+        wanted = self.step(made, lr=1e-3)
 
         def check(made: Any, model: Any) -> None:
-            reply = self.step(made)
+            reply = self.step(made, lr=1e-3)
             self.assertEqual(reply["expert_load"], wanted["expert_load"])
             self.assertAlmostEqual(reply["grad_norm"] / wanted["grad_norm"], 1, places=4)
             self.assertTrue(biases(model).equal(biases(whole)))

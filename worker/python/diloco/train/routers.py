@@ -108,14 +108,17 @@ class Balancer:
                 losses.append(router["loss_weight"] * _auxiliary_loss(scores, counts, router))
 
     @torch.no_grad()
-    def step(self) -> Message:
-        """Updates the biases from the counts of all ranks, and returns the load for the bridge."""
+    def step(self, lr: float) -> Message:
+        """Updates the biases from the counts of all ranks, and returns the load for the bridge.
+
+        A site times its first steps with an `lr` of 0, and those must leave the model as it is.
+        """
         if not self._routers:
             return {}
         if dist.is_initialized():
             dist.all_reduce(self._all_counts)
         for name, router in self._routers.items():
-            if router["bias"]:
+            if router["bias"] and lr:
                 bias = self._model.get_buffer(router["bias"]).view(-1)
                 bias[: router["experts"]] += bias_change(self._counts[name], router["bias_rate"])
         self._recent.mul_(_LOAD_DECAY).add_(self._all_counts.cpu())

@@ -93,7 +93,7 @@ class Trainer:
             is_narrow = request["bf16"] and self._has_bf16 and device.type == "cuda"
             products = torch.bfloat16 if is_narrow else torch.float32
             optimizer.step(Step(**request["step"]), math.sqrt(squares), products)
-            load = self._balancer.step()
+            load = self._balancer.step(request["step"]["lr"])
         optimizer.zero_grad()
         peak = 0
         if device.type == "cuda":

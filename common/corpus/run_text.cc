@@ -287,6 +287,7 @@ class RecipeMaker {
                        uint64_t tokens, bool added) {
     RecipeSource& source = text_.recipe.sources[index];
     const std::string& root = text_.roots[index];
+    RETURN_IF_ERROR(CheckReadingOfSource(fs_, source, root));
     const uint32_t seq_len = request_.scale.seq_len;
     SampleRequest request = {.seq_len = seq_len};
     if (tokens > 0) request.tokens = tokens + 1;

@@ -4,12 +4,25 @@
 #define COMMON_CORPUS_SOURCE_CHECKS_H_
 
 #include <string>
+#include <vector>
 
 #include "absl/status/status.h"
 #include "common/corpus/recipe.h"
 #include "common/io/file_system.h"
+#include "common/text/text_options.h"
 
 namespace diloco {
+
+// Returns INVALID_ARGUMENT if `options` would misread a local file of a new
+// text without an error: a table as plain text, or UTF-8 as another encoding.
+absl::Status CheckReadingOfFiles(FileSystem* fs,
+                                 const std::vector<std::string>& paths,
+                                 const TextOptions& options);
+
+// Does the same for a new source, and also refuses a JSON array, whose cause a
+// sample from its middle could not name. `root` holds the files.
+absl::Status CheckReadingOfSource(FileSystem* fs, const RecipeSource& source,
+                                  const std::string& root);
 
 // Returns INVALID_ARGUMENT for the first bytes that the source's encoding does
 // not allow. It reads all of a small text, and otherwise the beginnings of

@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/source_checks.h"
 #include "common/hub/hub_dataset.h"
 #include "common/text/file_kinds.h"
 
@@ -119,6 +120,7 @@ absl::StatusOr<std::unique_ptr<Tokenizer>> PrepareReading(
     FileSystem* fs, const std::vector<std::string>& paths, Framing framing,
     EncodeOptions& options) {
   constexpr uint64_t kReach = 4 << 20;  // The command should begin at once.
+  RETURN_IF_ERROR(CheckReadingOfFiles(fs, paths, options));
   const auto open = [&] {
     return OpenTokenizer(fs, options.tokenizer_file,
                          {.special_tokens = options.special_tokens});

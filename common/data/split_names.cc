@@ -2,10 +2,9 @@
 
 #include <algorithm>
 
-#include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_split.h"
 #include "common/base/utf8.h"
+#include "common/data/name_words.h"
 
 namespace diloco {
 
@@ -31,9 +30,8 @@ std::string SplitOfKeyword(absl::string_view word) {
 
 std::string SplitOfName(absl::string_view name) {
   std::string split;
-  for (const absl::string_view word :
-       absl::StrSplit(name, absl::ByAnyChar("/-._ 0123456789"))) {
-    const std::string found = SplitOfKeyword(absl::AsciiStrToLower(word));
+  for (const std::string& word : WordsOfName(name, "/-._ 0123456789")) {
+    const std::string found = SplitOfKeyword(word);
     if (!found.empty()) split = found;
   }
   return split;

@@ -19,11 +19,14 @@
 #include "common/text/file_kinds.h"
 #include "common/text/passages.h"
 #include "common/text/text_encoding.h"
+#include "common/text/utf8_share.h"
 
 namespace diloco {
 namespace {
 
 constexpr size_t kDetectionBytes = 1 << 20;
+// The encoding of a file whose beginning shows that it is UTF-8.
+constexpr char kEvidentUtf8[] = "evident UTF-8";
 
 // Of "\uXXXX" at `at`; 0 for anything else.
 uint32_t EscapeAt(absl::string_view json, size_t at) {
@@ -169,8 +172,10 @@ absl::StatusOr<nlohmann::json> ParseRecord(const DocumentRecord& record,
     const std::string masked = MaskNonFinite(line);
     json = nlohmann::json::parse(masked, nullptr, /*allow_exceptions=*/false);
     if (json.is_discarded()) {
-      const bool multiline =
-          OpensWith(line, "[") || absl::StripAsciiWhitespace(line) == "{";
+      const bool multiline = OpensWith(line, "[") ||
+                             absl::StripAsciiWhitespace(line) == "{" ||
+                             line.starts_with(' ') || line.starts_with('\t') ||
+                             line.ends_with(',');
       return refuse("not one JSON object: syntax error ",
                     JsonErrorPlace(masked), multiline ? kConvert : "");
     }
@@ -314,6 +319,12 @@ absl::Status CheckDecoded(const DocumentRecord& record, DocumentForm form,
   const size_t start = is_cell ? 0 : text.rfind('\n', *bad) + 1;
   const char* unit = is_cell ? "cell" : "line";
   if (start == 0 && !record.begins) unit = "passage that begins in this line";
+  if (record.encoding == kEvidentUtf8) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("not UTF-8 at byte ", *bad - start, " of the ", unit,
+                     "; the rest of the file is mostly UTF-8, so leave such "
+                     "records out with --skip-bad, or repair them"));
+  }
   const bool is_binary = record.encoding.empty();
   return absl::InvalidArgumentError(absl::StrCat(
       "not ", is_binary ? "UTF-8" : Printable(record.encoding), " at byte ",
@@ -424,6 +435,7 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
   RETURN_IF_ERROR(ReadAhead(kDetectionBytes));
   const std::string encoding = EncodingOf(buffer_, options.encoding);
   encoding_ = encoding.empty() ? "UTF-8" : encoding;
+  if (encoding.empty() && IsMostlyUtf8(buffer_)) encoding_ = kEvidentUtf8;
   const bool flushes = !options.replaces_invalid;
   if (!encoding.empty()) {
     ASSIGN_OR_RETURN(

@@ -6,6 +6,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/strip.h"
 #include "common/io/pattern.h"
+#include "common/text/system_files.h"
 #include "common/text/table_reader.h"
 #include "common/text/text_source.h"
 
@@ -66,7 +67,8 @@ FileStorage StorageOfContent(std::string_view head) {
 }
 
 bool IsCorpusMetadata(const std::string& path) {
-  return NameMatchesAny(path, {".*", "README", "README.*", "LICENSE",
+  return IsSystemFile(path) ||
+         NameMatchesAny(path, {".*", "README", "README.*", "LICENSE",
                                "LICENSE.*", "__pycache__", "__MACOSX"}) ||
          NameMatchesAny(
              path, {"dataset_info*.json", "dataset_dict.json", "state.json",

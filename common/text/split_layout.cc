@@ -4,11 +4,11 @@
 #include <iterator>
 #include <set>
 
-#include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/utf8.h"
+#include "common/data/name_words.h"
 #include "common/data/split_names.h"
 #include "common/text/dataset_directory.h"
 #include "common/text/file_kinds.h"
@@ -30,9 +30,7 @@ struct SplitClue {
 
 std::string SubjectOfName(absl::string_view name) {
   std::string subject;
-  const std::string lower = absl::AsciiStrToLower(name);
-  for (const absl::string_view word : absl::StrSplit(
-           lower, absl::ByAnyChar("-._= 0123456789"), absl::SkipEmpty())) {
+  for (const absl::string_view word : WordsOfName(name, "-._= 0123456789")) {
     static constexpr absl::string_view kFillers[] = {"of",    "data", "set",
                                                      "split", "part", "shard"};
     if (SplitOfKeyword(word).empty() && std::ranges::count(kFillers, word) == 0)
@@ -44,7 +42,8 @@ std::string SubjectOfName(absl::string_view name) {
 // `start` is the length of the directory that all files share.
 SplitClue ClueOfPath(const std::string& path, size_t start) {
   std::vector<std::string> parts = absl::StrSplit(path.substr(start), '/');
-  const std::string name = PlainNameOf(path);
+  // Capitals may begin words.
+  const std::string name = parts.back().substr(0, PlainNameOf(path).size());
   const std::string stem = name.substr(0, name.rfind('.'));
   parts.pop_back();
   // A directory decides before the file does, and a deeper one first.
@@ -80,7 +79,8 @@ std::vector<std::string> HeldOutSplitsOf(std::vector<std::string> paths) {
     // A directory such as ~/dev counts only beside a training split.
     const bool is_plain =
         clue.split != kTrainSplit && trained.contains(clue.subject) &&
-        (names_training || SplitOfName(PlainNameOf(clue.path)) == clue.split) &&
+        (names_training || SplitOfName(clue.path.substr(clue.path.rfind('/') +
+                                                        1)) == clue.split) &&
         (HasRecords(KindOfFile(clue.path)) || !IsSourceFile(clue.path));
     splits.push_back(is_plain ? clue.split : "");
   }

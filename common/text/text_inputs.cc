@@ -16,6 +16,7 @@
 #include "common/text/file_kinds.h"
 #include "common/text/secret_files.h"
 #include "common/text/split_layout.h"
+#include "common/text/system_files.h"
 #include "common/text/text_source.h"
 
 namespace diloco {
@@ -177,6 +178,8 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
       std::vector<std::string> matches = {path};
       if (!fs->Exists(path)) {
         ASSIGN_OR_RETURN(matches, ExpandInput(fs, path, note));
+        if (!std::ranges::all_of(matches, IsSystemFile))
+          std::erase_if(matches, IsSystemFile);
         ASSIGN_OR_RETURN(
             matches,
             SelectMatchedFiles(fs, path, std::move(matches), options, note));

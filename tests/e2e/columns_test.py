@@ -69,6 +69,20 @@ class Csv(Columns):
         self.worker("tokenize --in ansi.csv --encoding cp1252 --out data")
         self.assertEqual(self.text(), joined(TEXTS))
 
+    def test_a_table_named_txt_needs_a_choice(self):
+        for encoding in ("utf-8", "utf-16"):
+            self.write("a.txt", "id\ttext\tssn\n1\ta\t11\n2\tb\t22\n".encode(encoding))
+            self.assertRegex(self.refusal("a.txt"), "looks like a table.*--field")
+            self.worker("tokenize --in a.txt --document-per-line --out lines")
+        for prose in ("\tOne line\n\tTwo\n\tThree\n", "Part 1\tSea\nPart 2\tAir\nPart 3\tIce\n"):
+            self.write("a.txt", prose)
+            self.worker("tokenize --in a.txt --out prose")
+
+    def test_damaged_utf8_is_not_taken_for_another_encoding(self):
+        self.write("a.txt", "caf\u00e9\n\n".encode() * 9 + b"caf\xe9\n")
+        self.assertRegex(self.refusal("a.txt"), "mostly UTF-8.*--skip-bad")
+        self.assertIn("would garble", self.refusal("a.txt --encoding cp1252"))
+
     def test_headers_as_people_type_them(self):
         files = {
             "capital.csv": "ID,Text\n1,a\n",

@@ -167,6 +167,9 @@ class Rows(Case):
                 ("a.jsonl b.jsonl c.csv", "not be read: .*c.csv"),
                 ("train.jsonl test_reports.jsonl", "may mix.*test_reports.jsonl"),
                 ("Train.jsonl Test.jsonl", "may mix.*Test.jsonl"),
+                ("trainData.jsonl testData.jsonl", "may mix.*testData.jsonl"),
+                ("trainset.jsonl testset.jsonl", "may mix.*testset.jsonl"),
+                ("testament.jsonl developer.jsonl valley.jsonl", 3),
             )
         ):
             for name in names.split():

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <filesystem>
 #include <iterator>
+#include <set>
+#include <utility>
 
 #include "absl/cleanup/cleanup.h"
 #include "absl/strings/str_join.h"
@@ -12,9 +14,13 @@
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/source_checks.h"
 #include "common/corpus/text_defaults.h"
+#include "common/data/fingerprint.h"
+#include "common/data/split_names.h"
 #include "common/io/remove_tree.h"
 #include "common/text/dataset_directory.h"
+#include "common/text/system_files.h"
 #include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
 #include "worker/data/private_validation.h"
@@ -69,6 +75,72 @@ absl::StatusOr<TextSpec> ChooseOptions(FileSystem* fs, const NamedText& text,
       (inputs.document_end != "-1" && inputs.document_end != id))
     chosen.separator = text.spec.separator;
   return chosen;
+}
+
+// Returns whether `name` stands for the same unchanged text, listed by a
+// release that knew fewer names of splits, or none of system files.
+bool NamesEarlierListing(FileSystem* fs, const NamedText& text,
+                         TokenizeOptions options,
+                         const TokenizerFiles& tokenizer,
+                         const std::string& name) {
+  if (IsHubUrl(text.path)) return false;
+  const auto fits = [&] {
+    return NameOfResult(fs, text.spec, options, tokenizer).value_or("") == name;
+  };
+  TextOptions reading = TextOptionsOf(text.spec);
+  for (const std::string& split : {text.spec.split, std::string(kAllSplits)}) {
+    reading.split = split;
+    const auto found =
+        FindTextInputs(fs, text.path, reading, [](const std::string&) {});
+    if (!found.ok()) continue;
+    options.in = *found;
+    if (fits()) return true;
+    std::set<std::string> dirs;
+    for (const std::string& path : *found) dirs.insert(DirName(path));
+    for (const std::string& dir : dirs) {
+      const auto entries = fs->List(dir);
+      if (!entries.ok()) continue;
+      for (const std::string& entry : *entries) {
+        if (IsSystemFile(entry)) options.in.push_back(JoinPath(dir, entry));
+      }
+    }
+    std::ranges::sort(options.in, {}, [](const std::string& path) {
+      return std::filesystem::path(path);
+    });
+    if (fits()) return true;
+  }
+  return false;
+}
+
+// A few files, such as a licence, may be in both texts by chance.
+absl::Status RefuseCopyOfRunText(FileSystem* fs, const NamedText& text,
+                                 const std::vector<std::string>& paths,
+                                 const TextRecipe& recipe) {
+  const auto field_of = [](const TextSpec& spec) {
+    return spec.field.empty() ? std::string("text") : spec.field;
+  };
+  std::set<std::pair<uint64_t, uint64_t>> of_run;
+  for (const RecipeSource& source : recipe.sources) {
+    if (field_of(source.spec) != field_of(text.spec)) continue;
+    for (const RecipeFile& file : source.files)
+      of_run.emplace(file.bytes, file.sample);
+  }
+  uint64_t all = 0;
+  uint64_t shared = 0;
+  for (const std::string& path : paths) {
+    if (IsHubUrl(path)) continue;
+    ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(path));
+    ASSIGN_OR_RETURN(const uint64_t size, file->Size());
+    ASSIGN_OR_RETURN(const Digest samples, SampleDigest(*file, /*count=*/8));
+    all += size;
+    if (of_run.contains({size, Fingerprint(samples)})) shared += size;
+  }
+  if (2 * shared <= all) return absl::OkStatus();
+  return absl::InvalidArgumentError(absl::StrCat(
+      Printable(text.path),
+      " is the run's own data.text, so this site would repeat what the others "
+      "train on. The site needs no --text, nor `text` in the worker file: the "
+      "coordinator sends it its share"));
 }
 
 // Replaces the earlier results in `dir` by one called `name`.
@@ -137,6 +209,7 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   std::ranges::copy(inputs.validation_documents,
                     std::back_inserter(options.held_out));
   std::ranges::sort(options.held_out);
+  const TextOptions as_given = TextOptionsOf(spec);
   if (inputs.continuous && spec.documents == "auto")
     spec.documents = kContinuousText;
   options.on_note = [](const std::string& note) {
@@ -165,7 +238,8 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   ASSIGN_OR_RETURN(const std::string files,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
   if (last[0] == request && is_finished(last[2]) &&
-      (last[1] == files || absl::IsDeadlineExceeded(found.status()))) {
+      (last[1] == files || absl::IsDeadlineExceeded(found.status()) ||
+       NamesEarlierListing(fs, text, options, inputs.tokenizer, last[1]))) {
     DILOCO_LOG(INFO) << (found.ok() ? "" : "the hub is unavailable; ")
                      << "using the private text's earlier tokens, with "
                      << last[3];
@@ -191,6 +265,10 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   ASSIGN_OR_RETURN(const std::string name,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
   if (!is_finished(name)) {
+    RETURN_IF_ERROR(CheckReadingOfFiles(fs, options.in, as_given));
+    if (inputs.recipe.has_value())
+      RETURN_IF_ERROR(
+          RefuseCopyOfRunText(fs, text, options.in, *inputs.recipe));
     RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name,
                                 validation.value_or("")));
   }

@@ -4,10 +4,14 @@
 #include "absl/strings/str_replace.h"
 #include "common/corpus/named_files.h"
 #include "common/corpus/run_text.h"
+#include "common/corpus/source_checks.h"
 #include "common/corpus/source_reader.h"
+#include "common/data/split_names.h"
+#include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
+#include "worker/data/private_text.h"
 
 namespace diloco {
 namespace {
@@ -32,6 +36,52 @@ std::vector<std::string> DocumentsInParts(
     if (sizes != nullptr) sizes->push_back(documents.size() - before);
   }
   return documents;
+}
+
+TEST_CASE("camel case and suffixes name a split, but longer words do not") {
+  for (const char* name : {"testData.jsonl", "testset.txt", "wikiTest.csv"})
+    CHECK(SplitOfName(name) == "test");
+  for (const char* name : {"testament", "developer", "valley", "DevOps"})
+    CHECK(SplitOfName(name).empty());
+}
+
+TEST_CASE("a Windows folder is read without its system files and test set") {
+  const TempDir dir;
+  const std::vector<std::string> wanted = {dir.Write("trainData.txt", "a")};
+  for (const char* name : {"testData.txt", "Thumbs.db", "desktop.ini"})
+    dir.Write(name, "b");
+  for (const std::string& path : {DirName(wanted[0]), dir.File("*")}) {
+    CHECK(FindTextInputs(FileSystem::Posix(), path, {}, [](const std::string&) {
+          }).value() == wanted);
+  }
+}
+
+TEST_CASE("a JSON array is refused with its remedy") {
+  const TempDir dir;
+  const std::string path = dir.Write("a.json", "[\n {\n \"text\": \"a\"}]");
+  RecipeSource source;
+  source.files.emplace_back().name = "a.json";
+  CHECK_THAT(std::string(CheckReadingOfSource(FileSystem::Posix(), source,
+                                              DirName(path))
+                             .message()),
+             Catch::Contains("a JSON array") && Catch::Contains("jq -c"));
+}
+
+TEST_CASE("the run's text is refused as a private text") {
+  const TempDir dir;
+  FileSystem* const fs = FileSystem::Posix();
+  NamedText text;
+  text.path = dir.Write("a.txt", "one\n\ntwo\n");
+  const auto listed =
+      ListSource(fs, text, {.seq_len = 8}, [](const std::string&) {});
+  REQUIRE(listed.ok());
+  TextInputs inputs;
+  inputs.recipe = TextRecipe();
+  inputs.recipe->sources = {listed->training};
+  CHECK_THAT(std::string(TokenizePrivateText(fs, text, inputs, dir.File("out"))
+                             .status()
+                             .message()),
+             Catch::Contains("needs no --text"));
 }
 
 TEST_CASE("the parts of a text have each of its documents once") {

@@ -88,7 +88,12 @@ def _is_data(file: Path) -> bool:
 
 
 def _words(name: str) -> list[str]:
-    return re.findall(r"[^\W\d_]+", name.lower())
+    """Returns the words in lower case, by camel case too, and with `testset` as `test`."""
+    # "DevOps" and "DevGuide" name no split.
+    spaced = re.sub(r"(?<=[a-z])(?<![dD]ev)(?=[A-Z])", " ", name).lower()
+    words: list[str] = re.findall(r"[^\W\d_]+", spaced)
+    stems = [re.sub(r"(dataset|sets?|data|split)$", "", word) for word in words]
+    return [stem if stem in _SPLIT_OF else word for stem, word in zip(stems, words, strict=True)]
 
 
 def _split_of(name: str) -> str:

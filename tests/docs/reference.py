@@ -171,7 +171,7 @@ def scrape_tiny_run() -> dict[str, str]:
         add("Coordinator", run.wait_metric("site_validation_loss{"))
     with TransformersRun("qwen3-moe") as run:
         run.settings["listen"]["metrics"] = addresses["Coordinator"]
-        run.init("--from-scratch", "--tokens=1B", "--seq-len=16", "--batch-tokens=64", "--workers=1")
+        run.init("--tokens=1B", "--seq-len=16", "--batch-tokens=64", "--workers=1")
         run.start_coordinator()
         run.start_site(0)
         add("Coordinator", run.wait_metric("worker_expert_load_ratio{"))

@@ -158,7 +158,8 @@ class Recipes(guide.Case):
         self.switch(back)
         self.operate(self.recipe("Extending")[0])
         self.finish()
-        self.assertEqual(self.rates("state")[10:], self.rates("state")[:10])
+        # The new warm-up is short, and ends within its first round.
+        self.assertEqual(self.rates("state")[10:], [1, *self.rates("state")[1:10]])
         self.assertEqual(self.sequences("state"), 40)
 
     def test_adding_a_text(self) -> None:

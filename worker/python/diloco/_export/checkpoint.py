@@ -41,7 +41,7 @@ def weight_files(directory: Path) -> list[Path]:
 
 def layout_of_pretrained(model: Any, revision: str | None) -> Layout | None:
     """Returns the layout of the directory or cached repository that `model` was loaded from."""
-    from transformers.utils import cached_file
+    from transformers.utils.hub import cached_file
 
     config = cached_file(
         model.name_or_path, "config.json", revision=revision, local_files_only=True

@@ -140,7 +140,8 @@ def _exported_shapes(selected: Selected, frozen: list[Slot], constants: bytes) -
         name: each for name, each in selected.frozen.catalog.tensors.items() if name in names
     }
     integers = load(constants) if constants else {}
-    return {name: tuple(each.shape) for name, each in [*wholes.items(), *integers.items()]}
+    shapes = {name: tuple(each.shape) for name, each in wholes.items()}
+    return shapes | {name: tuple(each.shape) for name, each in integers.items()}
 
 
 def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
@@ -185,7 +186,7 @@ def _untrained_pieces(untrained: Readers) -> Pieces:
         tensor = read()
         pieces: Sequence[torch.Tensor] = [tensor]
         if tensor.nbytes > _ATTACHMENT_BYTES:
-            pieces = tensor.split(max(1, _ATTACHMENT_BYTES // tensor[0].nbytes))
+            pieces = torch.split(tensor, max(1, _ATTACHMENT_BYTES // tensor[0].nbytes))
         for piece in pieces:  # safetensors refuses tensors that share their memory.
             yield name, piece.clone(memory_format=torch.contiguous_format)
 

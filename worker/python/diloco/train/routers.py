@@ -75,7 +75,7 @@ class Balancer:
         self._sizes = [router["experts"] for router in routers.values()]
         device = next(model.parameters()).device
         self._all_counts = torch.zeros(sum(self._sizes), dtype=torch.int64, device=device)
-        self._counts = dict(zip(routers, self._all_counts.split(self._sizes), strict=True))
+        self._counts = dict(zip(routers, torch.split(self._all_counts, self._sizes), strict=True))
         self._recent = torch.zeros(sum(self._sizes))
         self._collapsed_steps = dict.fromkeys(routers, 0)
         self._outputs: list[tuple[str, Any]] | None = None
@@ -123,7 +123,8 @@ class Balancer:
                 bias[: router["experts"]] += bias_change(self._counts[name], router["bias_rate"])
         self._recent.mul_(_LOAD_DECAY).add_(self._all_counts.cpu())
         busiest = 0.0
-        for name, counts in zip(self._routers, self._recent.split(self._sizes), strict=True):
+        recent = torch.split(self._recent, self._sizes)
+        for name, counts in zip(self._routers, recent, strict=True):
             loads = (counts / counts.mean()).nan_to_num()
             busiest = max(busiest, float(loads.max()))
             is_collapsed = self._is_collapsed(loads, self._routers[name])

@@ -269,7 +269,8 @@ class Text(unittest.TestCase):
         with TextRun(change=change) as run:
             run.write_corpus()
             run.start_coordinator()
-            run.start_site(0, documents("confidential", 400))
+            run.write("own.jsonl", json_lines(documents("confidential", 400)))
+            run.start_worker(0, flags=["--text", run.path("own.jsonl")])
             run.wait(lambda: in_force(run)["sync.min_updates"] == "2", "the run waits for two")
             self.assertEqual(in_force(run)["sync.steps"], "equal")
             self.assertNotEqual([in_force(run)[key] for key in keys], for_two)

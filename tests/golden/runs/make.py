@@ -186,7 +186,7 @@ def write_pretrained_initial_file(out):
     from safetensors.torch import load_file, save_file
 
     shape = SHAPES["llama"] | {"model_type": "glm4_moe", "hidden_size": 8, "head_dim": 4}
-    shape |= {"n_routed_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 4}
+    shape |= {"n_routed_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 8}
     config = transformers.AutoConfig.for_model(**shape, first_k_dense_replace=1)
     with TransformersRun(shape) as run:
         model = transformers.AutoModelForCausalLM.from_config(config, dtype=torch.bfloat16)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import harness
 import yaml
+from safetensors import safe_open
 from stored_run import RUNS, BucketRun, checkpoint_header, open_run
 
 harness.COORDINATOR = str(Path(harness.BIN, "diloco-scrambled-coordinator"))
@@ -31,6 +32,12 @@ MACHINE_DEFAULTS = {
 def lines_of(path, separator):
     lines = Path(path).read_text().splitlines()
     return dict(line.split(separator, 1) for line in lines if not line.startswith("#"))
+
+
+def tensor_kinds(path):
+    with safe_open(path, "numpy") as file:
+        slices = {name: file.get_slice(name) for name in file.keys()}
+        return {name: (each.get_dtype(), each.get_shape()) for name, each in slices.items()}
 
 
 class Upgrade(unittest.TestCase):
@@ -135,6 +142,15 @@ class Upgrade(unittest.TestCase):
 
     def test_a_run_of_the_trainer_transformers(self):
         self.resume(RUNS / "bedc20b/transformers")
+
+    def test_a_pretrained_mixture_resumes_and_exports_in_its_checkpoints_layout(self):
+        source = RUNS / "c871855d/pretrained"
+        with open_run(source) as run:
+            export = ["export", "--config", "run.yaml", "--dtype", "bf16", "--out", "model"]
+            harness.run([harness.CTL, *export], cwd=run.dir, check=True)
+            exported = tensor_kinds(run.path("model/model.safetensors"))
+            self.assertEqual(exported, tensor_kinds(source / "checkpoint.safetensors"))
+        self.resume(source)
 
     def test_a_fast_run_whose_version_numbers_have_shifted(self):
         # Its part of a round leaves a budget that is no whole number of steps. Release 0.5.0

@@ -24,8 +24,9 @@ constexpr mode_t kAccessOfOthers = S_IRWXG | S_IRWXO;
 
 std::vector<std::string> NamesInDirectory(int fd) {
   std::vector<std::string> names;
-  const std::unique_ptr<DIR, int (*)(DIR*)> dir(
-      fdopendir(openat(fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)), closedir);
+  const int own = openat(fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+  if (own < 0) return names;
+  const std::unique_ptr<DIR, int (*)(DIR*)> dir(fdopendir(own), closedir);
   if (dir == nullptr) return names;
   while (const dirent* entry = readdir(dir.get())) {
     const std::string_view name = entry->d_name;

@@ -18,7 +18,7 @@ namespace {
 struct Keeping : SpreadRun {
   Keeping() {
     options.keep_every = 6;
-    options.policy.lease = absl::Hours(9);
+    options.policy.lease = options.policy.suspect_after = absl::Hours(9);
     options.keep_free_bytes = 1'000'000;
     Begin();
     Train(34);
@@ -89,7 +89,6 @@ TEST_CASE("a full disk waits for prune, and deletes no kept model") {
   run.clock.Advance(absl::Seconds(1));
   REQUIRE(Eventually([&] { return !run.Has(HealthFinding::kDisk); }));
   run.fs.set_space(UINT64_MAX);
-  run.JoinAll();  // The workers have been silent for half an hour.
   run.Train(1);
   // The journal now has what the marks have said.
   REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));

@@ -87,6 +87,13 @@ class Balancing(Case):
         self.step(made, lr=1e-3)
         torch.testing.assert_close(biases(model)[0], wanted - wanted.mean(), rtol=0, atol=0)
 
+    def test_a_new_bias_keeps_up_with_a_high_learning_rate(self) -> None:
+        for lr, rate in ((1e-4, 1e-3), (1e-2, 1e-2)):
+            made, model = self.trainer(BY_BIAS)
+            self.step(made, lr=lr)
+            first = biases(model)[0]
+            self.assertAlmostEqual(float(first.max() - first.min()), 2 * rate)
+
     def test_retries_recomputation_and_shards_change_nothing(self) -> None:
         written = self.written("--from-scratch", shape=BY_BIAS)
         for router in written[0]["routers"].values():

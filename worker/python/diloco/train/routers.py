@@ -120,7 +120,9 @@ class Balancer:
         for name, router in self._routers.items():
             if router["bias"] and lr:
                 bias = self._model.get_buffer(router["bias"]).view(-1)
-                bias[: router["experts"]] += bias_change(self._counts[name], router["bias_rate"])
+                # A new router with a higher rate than its bias would outrun it, and collapse.
+                rate = max(router["bias_rate"], lr) if self._is_new else router["bias_rate"]
+                bias[: router["experts"]] += bias_change(self._counts[name], rate)
         self._recent.mul_(_LOAD_DECAY).add_(self._all_counts.cpu())
         busiest = 0.0
         recent = torch.split(self._recent, self._sizes)

@@ -208,6 +208,6 @@ def _parts(names: list[str]) -> str:
 def _balancing(routers: dict[str, Router]) -> str:
     rate = max(router["bias_rate"] for router in routers.values())
     weight = max(router["loss_weight"] for router in routers.values())
-    means = [f"a routing bias that moves by {rate:g} a step"] if rate else []
+    means = [f"a routing bias that moves by at least {rate:g} a step"] if rate else []
     means += [f"an auxiliary loss of weight {weight:.3g} in each layer"] if weight else []
     return f"The run balances the experts with {' and '.join(means) or 'fixed tables of tokens'}."

@@ -97,8 +97,10 @@ bool LooksLikeTabTable(const std::vector<std::string>& lines) {
 absl::Status RefuseUndeclaredTable(FileSystem* fs, const std::string& path,
                                    const TextOptions& options) {
   constexpr size_t kCheckedLines = 50;
+  // A text has one of these two forms without any choice of the user's.
   const bool is_open = options.detect_json && options.field.empty() &&
-                       options.form == DocumentForm::kParagraphs;
+                       (options.form == DocumentForm::kParagraphs ||
+                        options.form == DocumentForm::kContinuous);
   if (!is_open || HasRecords(KindOfFile(path)) || IsSourceFile(path))
     return absl::OkStatus();
   if (!LooksLikeTabTable(
@@ -152,10 +154,7 @@ absl::Status CheckReadingOfSource(FileSystem* fs, const RecipeSource& source,
                                   const std::string& root) {
   constexpr size_t kCheckedFiles = 128;
   if (!source.hub.empty()) return absl::OkStatus();
-  TextOptions options = ReadingOf(source);
-  // data.plain_text makes a text continuous without a choice for this one.
-  if (options.form == DocumentForm::kContinuous)
-    options.form = DocumentForm::kParagraphs;
+  const TextOptions options = ReadingOf(source);
   std::vector<std::string> paths;
   for (const RecipeFile& file : source.files) {
     const std::string& path = paths.emplace_back(JoinPath(root, file.name));

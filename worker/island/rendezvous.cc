@@ -149,9 +149,8 @@ absl::StatusOr<Socket> FindRankZero(const Placement& place,
       ASSIGN_OR_RETURN(port, exchange_port(place.host, place.port, 0));
     }
     absl::StatusOr<Socket> socket = Socket::Connect(host, port);
-    const absl::Status met = socket.ok()
-                                 ? ProveSecret(*socket, place.secret, timeout)
-                                 : socket.status();
+    absl::Status met = socket.ok() ? ProveSecret(*socket, place.secret, timeout)
+                                   : socket.status();
     if (met.ok()) return socket;
     if (absl::IsInvalidArgument(met)) return met;
     if (Clock::Real()->Now() < end) continue;

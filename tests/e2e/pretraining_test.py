@@ -116,7 +116,9 @@ class Pretraining(guide.Case):
                 shutil.copy(self.home / "book.txt", run.dir)
                 self.assertNotIn("every blank line", run.check().stderr)
                 run.start_coordinator()
-                worker = run.start_worker(0, change={"text": "book.txt"})
+                # A copy of the run's own text would be refused.
+                run.write("own.txt", (self.home / "book.txt").read_bytes().swapcase())
+                worker = run.start_worker(0, change={"text": "own.txt"})
                 run.wait_log(worker, " joined ")
                 self.assertIn(f"{len(self.book) + tokens} tokens", worker.log())
                 self.assertEqual("every blank line" in worker.log(), form == "paragraphs")

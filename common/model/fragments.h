@@ -35,7 +35,8 @@ enum class FragmentPattern {
   kStrided,
   kBalanced,
   kNames,
-  kBuffersApart
+  kBuffersApart,
+  kAscending
 };
 const char* FragmentPatternName(FragmentPattern pattern);
 

@@ -56,6 +56,13 @@ struct LeaseView {
   absl::Duration deadline_left = {};
   // The steps after the update, beneath which the result is then merged.
   uint32_t overlap = 0;
+  // The part's turn in that overlap: it is taken after `take_after` of those
+  // steps, and merged `merge_lead` steps before their end.
+  uint32_t take_after = 0;
+  uint32_t merge_lead = 0;
+  // The worker need not repeat its steps exactly, so it takes and merges the
+  // part sooner if the link allows.
+  bool eager = false;
 };
 
 // A slice of the evaluation shard.

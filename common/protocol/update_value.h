@@ -30,6 +30,10 @@ struct UpdateValue {
   // since the worker's last accepted update.
   std::vector<Stretch> stretches = {};
   double grad_norm = 0;  // The mean over the update's steps; 0 if unknown.
+  // A part that waited for its turn also has the progress of so many later
+  // steps. The other fields leave them out, since they count in the next
+  // update.
+  uint32_t steps_ahead = 0;
 
   friend bool operator==(const UpdateValue&, const UpdateValue&) = default;
 };

@@ -50,7 +50,8 @@ DILOCO_FIELDS(FragmentView, fragment, version,
 DILOCO_FIELDS(LeaseView, round, base_version, steps, delivered, window_steps,
               progress, progress_step, last, due_step, round_steps, fragment,
               (base_digest, CALLED, "base digest of a lease"),
-              (deadline_left, AS, deadline_ms), overlap);
+              (deadline_left, AS, deadline_ms), overlap, take_after, merge_lead,
+              eager);
 DILOCO_FIELDS(EvalView, version, slice, first_window, windows, versions,
               (shard_digest, CALLED, "evaluation shard"), shard_bytes);
 DILOCO_FIELDS(DataView, revoked, grants, shards);

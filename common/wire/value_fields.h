@@ -42,7 +42,7 @@ DILOCO_FIELDS(Stretch, begin, version, round);
 DILOCO_FIELDS(UpdateValue, base_version,
               (base_digest, CALLED, "base digest of the update"), bytes,
               (digest, CALLED, "digest of the update"), codec, tokens, steps,
-              loss, lr_sum, data_end, stretches, grad_norm);
+              loss, lr_sum, data_end, stretches, grad_norm, steps_ahead);
 DILOCO_FIELDS(OfferedPart, (digest, CALLED, "digest of a part"), norm);
 DILOCO_FIELDS(DataRange, file, epoch, first, count);
 DILOCO_FIELDS(DataGrant, first, ranges);

@@ -53,7 +53,7 @@ void PrepareRelease(Draft& draft, const RoundContext& round,
 void CloseDueParts(Draft& draft);
 // Refuses a member's part that is not the one on which the round was released.
 std::optional<UpdateRefused> CheckAgainstOffer(
-    const State& state, const UpdateVerifiedEvent& event);
+    const Policy& policy, const State& state, const UpdateVerifiedEvent& event);
 
 // decide_data.cc
 // The training files of the run that a joiner holds. FAILED_PRECONDITION: none.

@@ -10,6 +10,7 @@
 #include "coordinator/core/parts.h"
 #include "coordinator/core/round_closing.h"
 #include "coordinator/core/step_share.h"
+#include "coordinator/core/turns.h"
 
 namespace diloco {
 namespace {
@@ -176,18 +177,23 @@ void CloseDueParts(Draft& draft) {
 }
 
 std::optional<UpdateRefused> CheckAgainstOffer(
-    const State& state, const UpdateVerifiedEvent& event) {
+    const Policy& policy, const State& state,
+    const UpdateVerifiedEvent& event) {
   if (!state.released.has_value()) return std::nullopt;
   // JudgeUpload has turned away the parts of all other workers.
   const RoundMember& member = *std::ranges::find(
       state.released->members, event.worker, &RoundMember::worker);
-  const std::string mismatch = OfferMismatch(member.parts[event.fragment],
-                                             {event.value.digest, event.norm});
+  const OfferedPart& offered = member.parts[event.fragment];
+  const bool forecast = offered.digest == Digest();
+  const std::string mismatch =
+      forecast ? ForecastMismatch(policy, state, member, event.norm)
+               : OfferMismatch(offered, {event.value.digest, event.norm});
   if (mismatch.empty()) return std::nullopt;
   return UpdateRefused{
       event.fragment, event.round, event.worker, event.value.digest,
-      absl::StrCat("part ", event.fragment + 1, " of ", member.parts.size(),
-                   " is not the one that it offered: ", mismatch)};
+      absl::StrCat(
+          "part ", event.fragment + 1, " of ", member.parts.size(),
+          forecast ? " " : " is not the one that it offered: ", mismatch)};
 }
 
 }  // namespace diloco

@@ -31,7 +31,7 @@ absl::Status OnEvent(Draft& draft, const UpdateVerifiedEvent& event) {
   const State& state = draft.state();
   // A part may repeat in a healthy run, so ScreenRound looks for whole replays.
   std::optional<UpdateRefused> refused =
-      state.parts > 1 ? CheckAgainstOffer(state, event)
+      state.parts > 1 ? CheckAgainstOffer(draft.policy(), state, event)
                       : ScreenReplay(draft.policy(),
                                      state.fragments[event.fragment], event);
   if (refused.has_value()) {

@@ -38,6 +38,9 @@ struct Lease {
   // when `steps` are not done; 0: only `steps` count.
   uint32_t window_steps = 0;
   uint32_t overlap = 0;  // As in LeaseView.
+  // The steps of the overlap over which the takes of the update's parts are
+  // spread (turns.h). With 0, all parts are taken at once.
+  uint32_t turn_steps = 0;
 
   friend bool operator==(const Lease&, const Lease&) = default;
 };

@@ -4,6 +4,7 @@
 
 #include "coordinator/core/leases.h"
 #include "coordinator/core/pace.h"
+#include "coordinator/core/turns.h"
 
 namespace diloco {
 namespace {
@@ -22,13 +23,13 @@ constexpr double kHarmlessMomentum = 0.5;
 // The number of syncs whose median ignores a single slow one.
 constexpr size_t kSyncsKept = 3;
 
-double ShareOfLeases(const OpenRound& round) {
-  // The longest lease was rounded least.
+// The longest lease was rounded least.
+Lease LongestLease(const OpenRound& round) {
   Lease longest;
   for (const auto& [name, lease] : round.leases) {
     if (lease.steps > longest.steps) longest = lease;
   }
-  return static_cast<double>(longest.overlap) / std::max(1U, longest.steps);
+  return longest;
 }
 
 double ShareOfNewRound(const RoundContext& round,
@@ -93,19 +94,26 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
         std::min(steps_left, 2 * all) * lease.steps / all, 1, interval);
     lease.overlap =
         std::min(pace.Overlapped(lease.steps), static_cast<uint32_t>(next - 1));
+    lease.turn_steps = TurnSteps(round, lease);
   }
 }
 
 double LeasedOverlap(const State& state) {
   if (state.fragments.empty()) return 0;
   const std::optional<OpenRound>& open = state.fragments.back().open;
-  return open.has_value() ? ShareOfLeases(*open) : 0;
+  if (!open.has_value()) return 0;
+  const Lease lease = LongestLease(*open);
+  return static_cast<double>(lease.overlap) / std::max(1U, lease.steps);
 }
 
 double MomentumWithOverlap(const StepSpec& step, const OpenRound& round) {
   if (step.optimizer != "nesterov") return step.momentum;
+  const Lease lease = LongestLease(round);
+  // A part is late by what the other parts' turns leave of the overlap.
+  const double delay = static_cast<double>(lease.overlap - lease.turn_steps) /
+                       std::max(1U, lease.steps);
   return std::max(std::min(step.momentum, kHarmlessMomentum),
-                  step.momentum - ShareOfLeases(round) * (1 - step.momentum));
+                  step.momentum - delay * (1 - step.momentum));
 }
 
 void NoteOverlap(const State& state, Soft& soft, const Fact& fact,

@@ -10,6 +10,7 @@
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/leases.h"
 #include "coordinator/core/pace.h"
+#include "coordinator/core/turns.h"
 
 namespace diloco {
 namespace {
@@ -22,8 +23,10 @@ constexpr double kLargestOfferedNorm = 0x1p96;
 struct WholeUpdate {
   StoredUpdate update;
   std::vector<OfferedPart> parts = {};
-  size_t absent = 0;   // The parts that have not arrived.
-  bool known = false;  // All parts have arrived, or are truly offered.
+  size_t absent = 0;  // The parts that have not arrived.
+  // The parts are offered or forecast, so the first one's arrival counts.
+  bool announced = false;
+  bool known = false;  // All parts have arrived, or are truly announced.
   Instant last_arrival = {};
   Instant complete_at = {};  // A prediction while parts are absent.
 };
@@ -68,7 +71,20 @@ WholeUpdate JoinUpdate(const RoundContext& round, const StoredUpdate& first) {
     if (const auto at = arrivals.find(first.worker); at != arrivals.end())
       whole.last_arrival = std::max(whole.last_arrival, at->second);
   }
+  whole.announced = offer != nullptr;
   whole.known = whole.absent == 0 || offer_is_true;
+  if (auto forecast = ForecastParts(round, first)) {
+    // A part that has arrived has its own norm. Its digest is left out, because
+    // copies of one update need not have as many parts here.
+    for (uint32_t f = 1; f < forecast->size(); ++f) {
+      const auto& committed = round.state.fragments[f].open.value().committed;
+      if (const auto part = committed.find(first.worker);
+          part != committed.end())
+        (*forecast)[f].norm = part->second.norm;
+    }
+    whole.parts = *std::move(forecast);
+    whole.announced = whole.known = true;
+  }
   // The cosine screen may have been switched on or off between two parts.
   if (whole.update.sketch.size() != whole.parts.size() * first.sketch.size())
     whole.update.sketch.clear();
@@ -201,8 +217,7 @@ RoundContext WithWholeUpdates(RoundContext round) {
     whole->awaits_parts |= !update.known;
     if (!update.known) continue;
     const std::string name = update.update.worker;
-    if (UsableOffer(round, name) == nullptr)
-      whole->times.arrivals[name] = update.last_arrival;
+    if (!update.announced) whole->times.arrivals[name] = update.last_arrival;
     whole->parts[name] = std::move(update.parts);
     whole->open.committed[name] = std::move(update.update);
   }

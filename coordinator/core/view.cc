@@ -10,6 +10,7 @@
 #include "coordinator/core/round_wording.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/core/text_pieces.h"
+#include "coordinator/core/turns.h"
 
 namespace diloco {
 namespace {
@@ -132,6 +133,7 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
     ShowFragment({policy, state, soft, i, now}, worker,
                  state.parts == 1 || i == lagging, view);
   }
+  ShowTurns({policy, state, soft, 0, now}, worker, absl::MakeSpan(view.leases));
   // Asked for, but not yet seen in what happens.
   const bool open = std::any_of(
       state.fragments.begin(), state.fragments.end(),

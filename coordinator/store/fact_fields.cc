@@ -56,7 +56,7 @@ DILOCO_FIELDS(MergeTensor, elements, embedding, buffer);
 DILOCO_FIELDS(RunCreated::Fragment, digest, theta_image, momentum_image,
               tensors, momentum_length);
 DILOCO_FIELDS(Lease, worker, steps, tokens, carried_tokens, progress,
-              progress_step, window_steps, overlap);
+              progress_step, window_steps, overlap, turn_steps);
 DILOCO_FIELDS(RoundOpened::Skipped, worker, reason);
 DILOCO_FIELDS(UpdateNorm, (whole, AS, norm), (per_lr, AS, norm_per_lr));
 DILOCO_FIELDS(RoundMember, worker, weight, digest, tokens, (norm, FLAT),

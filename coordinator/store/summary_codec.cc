@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 15;
+constexpr int kLayout = 16;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -62,7 +62,7 @@ DILOCO_MEMBERS(FragmentState, version, digest, former, last_round, first_round,
 DILOCO_MEMBERS(OpenRound, round, base_version, steps, leases, late, committed,
                refused, deadline, reason, parts)
 DILOCO_MEMBERS(Lease, worker, steps, tokens, carried_tokens, progress,
-               progress_step, window_steps, overlap)
+               progress_step, window_steps, overlap, turn_steps)
 DILOCO_MEMBERS(SeenUpdate, digest, round, worker)
 DILOCO_MEMBERS(EvalSlice, worker, first_window, windows, loss_sum, tokens, set,
                text)

@@ -21,7 +21,9 @@ class SimTrainer final : public FakeTrainer {
     std::function<void()> spend;                    // The time of a step.
     std::function<uint64_t(uint64_t tokens)> note;  // A step: its number.
     std::function<void(const StepIds&)> found;      // In a checkpoint.
-    bool keep_delivered = false;                    // A planted defect.
+    // The newest steps that count in the fragment's next update.
+    std::function<uint32_t(uint32_t fragment)> ahead;
+    bool keep_delivered = false;  // A planted defect.
   };
   SimTrainer(const Layout& layout, float target, Hooks hooks)
       : FakeTrainer(layout, target),
@@ -69,7 +71,9 @@ class SimTrainer final : public FakeTrainer {
     return FakeTrainer::Rewind(fragment);
   }
   absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options) override {
-    taken_[fragment] = windows_[fragment];
+    const StepIds& window = windows_[fragment];
+    taken_[fragment].assign(window.begin(),
+                            window.end() - hooks_.ahead(fragment));
     return FakeTrainer::Take(fragment, options);
   }
   absl::Status Merge(uint32_t fragment, const PartReader& change,

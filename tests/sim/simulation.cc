@@ -474,8 +474,13 @@ void Simulation::RunAgent(int worker) {
   };
   options.port = machine.port.get();
   options.metrics = machine.metrics.get();
+  const auto held = std::make_shared<const LocalState*>();
+  options.direct = [held](uint64_t, const LocalState& local, RunView*) {
+    *held = &local;
+    return AgentOptions::Direction::kAsItSees;
+  };
   options.make_trainer =
-      [this, worker, &machine](
+      [this, worker, held, &machine](
           const RunSettings&,
           const Layout& layout) -> absl::StatusOr<std::unique_ptr<Trainer>> {
     SimTrainer::Hooks trainer;
@@ -490,6 +495,9 @@ void Simulation::RunAgent(int worker) {
                                    machine.slow);
     };
     trainer.found = [this](const StepIds& steps) { oracle_->Found(steps); };
+    trainer.ahead = [held](uint32_t fragment) {
+      return (*held)->fragments[fragment].ahead.steps;
+    };
     trainer.keep_delivered = options_.plant == Plant::kCountTwice;
     auto made = std::make_unique<SimTrainer>(
         layout, 0.5f + 0.25f * static_cast<float>(worker), std::move(trainer));

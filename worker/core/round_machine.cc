@@ -11,7 +11,7 @@ namespace {
 using State = SyncState;
 
 HeldFragment& RequireInDoubt(HeldFragment& held) {
-  DILOCO_CHECK(IsTaken(held) && !held.delivered())
+  DILOCO_CHECK(held.state == State::kTaken || held.state == State::kLate)
       << "no update of round " << held.window.round << " awaits an answer";
   return held;
 }
@@ -25,6 +25,16 @@ void JoinWindows(HeldFragment& held) {
   held.window.losses += ahead.losses;
   held.window.lr_sum += ahead.lr_sum;
   held.window.grad_norm_sum += ahead.grad_norm_sum;
+}
+
+// A last call cuts the overlap as much as it cuts the lease.
+void FollowLastCall(const LeaseView& lease, Window& window) {
+  if (lease.window_steps != kLastCallSteps || window.steps_done >= lease.steps)
+    return;
+  window.overlap = std::min<uint64_t>(
+      window.overlap,
+      (uint64_t{lease.overlap} * window.steps_done / lease.steps) + 1);
+  window.merge_lead = 0;
 }
 
 // Records the version and round that train on the data from `position` on.
@@ -71,6 +81,8 @@ uint32_t RoundMachine::Begun(const LeaseView& lease, bool carry,
   window.base_version = lease.base_version;
   window.last = lease.last;
   window.overlap = lease.last ? 0 : lease.overlap;
+  window.merge_lead = lease.merge_lead;
+  window.eager = lease.eager;
   window.progress = lease.progress;
   window.progress_step = lease.progress_step;
   held.state = State::kTraining;
@@ -105,19 +117,22 @@ void RoundMachine::Stepped(const Step& step) {
   }
 }
 
+void RoundMachine::Deferred(const LeaseView& lease) {
+  HeldFragment& held = state_.fragments[lease.fragment];
+  DILOCO_CHECK(held.window.round == lease.round && !IsTaken(held))
+      << "no window of round " << lease.round << " can end";
+  FollowLastCall(lease, held.window);
+  held.state = State::kDue;
+}
+
 bool RoundMachine::Taken(const LeaseView& lease, const SyncRules& rules) {
   HeldFragment& held = state_.fragments[lease.fragment];
   Window& window = held.window;
   DILOCO_CHECK(window.round == lease.round && !held.delivered())
       << "no update of round " << lease.round << " can be taken";
-  // A last call cuts the overlap as much as it cuts the lease.
-  if (lease.window_steps == kLastCallSteps && window.steps_done < lease.steps) {
-    window.overlap = std::min<uint64_t>(
-        window.overlap,
-        (uint64_t{lease.overlap} * window.steps_done / lease.steps) + 1);
-  }
-  if (std::exchange(held.state, State::kTaken) != State::kTraining)
-    return false;
+  FollowLastCall(lease, window);
+  const State before = std::exchange(held.state, State::kTaken);
+  if (before != State::kTraining && before != State::kDue) return false;
   held.overwritable.reset();
   if (window.overlap == 0 && !rules.slip) return false;
   // Overwriting the overlap would lose too much of a straggler's short lease.
@@ -235,9 +250,10 @@ void RoundMachine::Restored(LocalState saved,
     HeldFragment& held = state_.fragments[i];
     const bool taken =
         held.window.round != 0 && held.window.round == updates[i].round;
-    held.state = held.delivered() ? State::kAccepted
-                 : taken          ? State::kTaken
-                                  : State::kTraining;
+    held.state = held.delivered()       ? State::kAccepted
+                 : taken                ? State::kTaken
+                 : held.ahead.steps > 0 ? State::kDue
+                                        : State::kTraining;
     held.job = FragmentJob::kNone;
     held.overwritable.reset();
     if (updates[i].keeps_weights) held.overwritable = 0;

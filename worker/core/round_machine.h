@@ -64,6 +64,11 @@ class RoundMachine {
   // The step is done, and counts in every fragment. Requires nothing.
   void Stepped(const Step& step);
 
+  // The window is over, but the worker takes this part later in the overlap.
+  // The steps until then count in `ahead`, although the part will have their
+  // progress.
+  // Requires: kTraining, and the window is that of this lease.
+  void Deferred(const LeaseView& lease);
   // The worker takes the pseudo-gradient of `window` and uploads it. Returns
   // whether the trainer must keep a copy of the weights for the merge. An
   // update that is already taken is only sent again, and needs no new copy.

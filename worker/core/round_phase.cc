@@ -4,14 +4,38 @@
 
 namespace diloco {
 
+namespace {
+
+// Returns whether the steps of an overlap may continue. They begin once every
+// part's window has ended, and end when one part has had them all, or the last
+// part is merged. A drain skips them.
+bool IsOverlapping(const LocalState& local, const ViewInput& view) {
+  const auto pending = std::ranges::find_if(local.fragments, IsTaken);
+  if (pending == local.fragments.end() || !view.may_overlap ||
+      view.leaving != Leaving::kNo)
+    return false;
+  const uint64_t round = pending->window.round;
+  return std::ranges::equal(
+      local.fragments, view.fragments,
+      [round](const HeldFragment& part, const ViewInput::Fragment& seen) {
+        const bool wanted = seen.lease.has_value() &&
+                            seen.lease->round == round &&
+                            !seen.lease->delivered;
+        if (!IsTaken(part)) return part.window.round == 0 && !wanted;
+        return part.window.round == round &&
+               part.ahead.steps < part.window.overlap &&
+               (part.state != SyncState::kDue || wanted);
+      });
+}
+
+}  // namespace
+
 RoundPhase PhaseOf(const LocalState& local, const ViewInput& view) {
+  if (IsOverlapping(local, view)) return RoundPhase::kOverlapping;
   bool taken = false;
   bool unsent = false;
   bool same_round = true;
   bool uploading = false;
-  // The overlap begins once the whole pseudo-gradient is taken. It ends for all
-  // parts as soon as one has had its steps or is merged. A drain skips it.
-  bool overlaps = view.may_overlap && view.leaving == Leaving::kNo;
   for (size_t i = 0; i < local.fragments.size(); ++i) {
     const HeldFragment& part = local.fragments[i];
     const std::optional<LeaseView>& lease = view.fragments[i].lease;
@@ -19,10 +43,8 @@ RoundPhase PhaseOf(const LocalState& local, const ViewInput& view) {
     unsent |= !part.delivered() && lease.has_value() &&
               lease->round == part.window.round && !lease->delivered;
     uploading |= part.job == FragmentJob::kUpload;
-    overlaps &= IsTaken(part) && part.ahead.steps < part.window.overlap;
     same_round &= part.window.round == local.fragments[0].window.round;
   }
-  if (same_round && overlaps) return RoundPhase::kOverlapping;
   if (uploading || (same_round && taken && unsent))
     return RoundPhase::kSubmitting;
   return taken ? RoundPhase::kMerging : RoundPhase::kTraining;

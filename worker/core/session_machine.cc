@@ -55,8 +55,13 @@ uint32_t StepsAhead(const HeldFragment& held, const SyncRules& rules) {
 // A step may be trained while the update is under way.
 bool MayRunAhead(const HeldFragment& held, const SyncRules& rules,
                  RoundPhase phase) {
-  if (held.window.overlap > 0) return phase == RoundPhase::kOverlapping;
-  return IsTaken(held) && held.ahead.steps < StepsAhead(held, rules);
+  if (phase == RoundPhase::kOverlapping) {
+    // A part that is merged already trains on until the others are.
+    return !IsTaken(held) ||
+           held.ahead.steps + held.window.merge_lead < held.window.overlap;
+  }
+  return held.window.overlap == 0 && IsTaken(held) &&
+         held.ahead.steps < StepsAhead(held, rules);
 }
 
 // Its last update is on the way. Where nobody waits for results the fragments
@@ -71,6 +76,7 @@ bool MayCatchUp(const HeldFragment& held, const ViewInput& view,
                 const SyncRules& rules, RoundPhase phase) {
   if (held.busy()) return false;
   return view.phase == RunPhase::kFinished || rules.slip ||
+         (held.window.eager && held.state == SyncState::kAccepted) ||
          !MayRunAhead(held, rules, phase);
 }
 
@@ -226,6 +232,15 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
   return action;
 }
 
+// Returns whether a part whose window is over waits for a later step.
+bool AwaitsTurn(const HeldFragment& held, const LeaseView& lease,
+                const ViewInput& view) {
+  return view.leaving == Leaving::kNo &&
+         (held.state == SyncState::kTraining ||
+          held.state == SyncState::kDue) &&
+         held.ahead.steps < std::min(lease.take_after, held.window.overlap);
+}
+
 // What a fragment asks for that nothing newer is published of: kBegin, kSubmit,
 // kStep or kWait.
 Action NextOfWindow(const Part& part, const ViewInput& view,
@@ -236,10 +251,11 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
   const std::optional<LeaseView>& lease = part.seen.lease;
   const bool working = IsWorking(part, rules);
   const bool to_hand_in = working && lease->round == held.window.round &&
-                          IsTaken(held) && !held.delivered() && !held.busy();
+                          IsTaken(held) && !held.delivered() && !held.busy() &&
+                          !AwaitsTurn(held, *lease, view);
   // A pause lets a round end, and its lease includes the overlap.
   if (!to_hand_in &&
-      (view.phase == RunPhase::kRunning || held.window.overlap > 0) &&
+      (view.phase == RunPhase::kRunning || phase == RoundPhase::kOverlapping) &&
       MayRunAhead(held, rules, phase)) {
     action.kind = Kind::kStep;
     return action;
@@ -280,6 +296,7 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
                                  " is answered; waiting for the others");
     return action;
   }
+  if (held.state == SyncState::kDue && !to_hand_in) return action;
   if (WindowIsOver(held, *lease)) {
     action.kind = Kind::kSubmit;
   } else if (IsOverdue(held, *lease, standing)) {
@@ -482,6 +499,9 @@ Action NextOfWindows(const LocalState& local, const ViewInput& view,
     if (next.kind == Kind::kSubmit && rules.whole_rounds &&
         !IsTaken(part.held) && !AllPartsHaveSteps(local, view))
       next.kind = Kind::kStep;
+    if (next.kind == Kind::kSubmit &&
+        AwaitsTurn(part.held, *part.seen.lease, view))
+      next.kind = Kind::kDefer;
     if (next.kind == Kind::kStep) {
       steps = true;
       must_step |= HoldsUpAwaited(part, standing, rules);
@@ -502,6 +522,40 @@ Action NextOfWindows(const LocalState& local, const ViewInput& view,
   if (must_step) return {.kind = Kind::kStep};
   if (action.kind == Kind::kStep && !steps && idle.has_value()) return *idle;
   return action;
+}
+
+// Returns the first part that awaits its turn, if it must be taken before that
+// turn instead of the step or the wait that is `next`.
+std::optional<uint32_t> PartOutOfTurn(const LocalState& local,
+                                      const ViewInput& view,
+                                      const SyncRules& rules, RoundPhase phase,
+                                      const Action& next) {
+  if (!view.may_overlap ||
+      (next.kind != Kind::kStep && next.kind != Kind::kWait))
+    return std::nullopt;
+  for (uint32_t i = 0; i < local.fragments.size(); ++i) {
+    const Part part{local.fragments[i], view.fragments[i]};
+    const Window& window = part.held.window;
+    if (part.held.state != SyncState::kDue || part.held.busy() ||
+        !IsWorking(part, rules) || part.seen.lease->round != window.round)
+      continue;
+    const bool link_is_idle =
+        std::ranges::count(local.fragments, FragmentJob::kUpload,
+                           &HeldFragment::job) == 0;
+    // The results come in order, so a wait for an earlier one will end. So will
+    // a wait for the last round's downloads. Any other may be for this part.
+    const bool wait_ends =
+        phase == RoundPhase::kOverlapping
+            ? next.fragment < i
+            : std::ranges::any_of(local.fragments, [&](const HeldFragment& of) {
+                return of.busy() && of.window.round != window.round;
+              });
+    if ((window.eager && link_is_idle) ||
+        (next.kind == Kind::kWait && !wait_ends))
+      return i;
+    break;
+  }
+  return std::nullopt;
 }
 
 bool CanStillSubmit(const ViewInput& view) {
@@ -548,7 +602,10 @@ Action NextAction(const LocalState& local, const ViewInput& view,
         .kind = Kind::kEvaluate, .version = eval.version, .slice = eval.slice};
   }
   if (finished) return finish;
-  return with_data(NextOfWindows(local, view, rules, phase));
+  const Action next = NextOfWindows(local, view, rules, phase);
+  if (const auto part = PartOutOfTurn(local, view, rules, phase, next))
+    return {.kind = Kind::kSubmit, .fragment = *part};
+  return with_data(next);
 }
 
 uint64_t ThetaVersion(const LocalState& local) {

@@ -46,6 +46,9 @@ struct Window {
   // The most steps that may overlap this window's sync. The lease sets the
   // number, and a last call, a failed write or a late update only lowers it.
   uint32_t overlap = 0;
+  // These two are as in the lease, which a view no longer shows at the merge.
+  uint32_t merge_lead = 0;
+  bool eager = false;
 
   friend bool operator==(const Window&, const Window&) = default;
 };
@@ -57,6 +60,7 @@ inline constexpr uint32_t kCatchUpAttempts = 3;
 // A fragment's place in its round. README.md has the table of transitions.
 enum class SyncState {
   kTraining,  // Steps go into `window`. In all other states, into `ahead`.
+  kDue,       // The window is over, and the part awaits its turn to be taken.
   kTaken,     // The update is taken, and may have reached the coordinator.
   kLate,      // The update arrived after its round had closed.
   kAccepted,  // The update counts in its round.
@@ -70,10 +74,10 @@ struct HeldFragment {
   SyncState state = SyncState::kTraining;
   std::optional<uint64_t>
       version;    // Of the anchor; none before the first pull.
-  Window window;  // Being trained, or taken and not merged yet.
-  // Steps since the take of `window`: they become the next one when the result
+  Window window;  // Being trained, or ended and not merged yet.
+  // Steps since the end of `window`: they become the next one when the result
   // of this one is merged. Each step is in exactly one of the two windows, and
-  // `ahead` is empty unless `window` is taken.
+  // `ahead` is empty until `window` has ended.
   Window ahead;
   // What was trained on since the last accepted update, the newest of it.
   std::vector<Stretch> stretches;
@@ -144,13 +148,14 @@ struct Action {
     kEvaluate,  // Slice `slice` of the version held.
     kBegin,     // Start the window of the lease, from the anchor or carrying.
     kStep,      // One inner step.
+    kDefer,     // End the window, and leave the take for the part's turn.
     kSubmit,    // Take, encode, spool, upload.
     kWait,      // For another view.
     kLeave,     // There is nothing left to hand in.
     kFinish,    // The run is over.
   };
   Kind kind = Kind::kWait;
-  uint32_t fragment = 0;  // kPull, kCatchUp, kBegin, kSubmit.
+  uint32_t fragment = 0;  // kPull, kCatchUp, kBegin, kDefer, kSubmit.
   uint64_t version = 0;
   // kCatchUp, kBegin: unsent steps stay in the local values and in the window;
   // otherwise the local values are put back on the anchor, or mixed with it.
@@ -176,8 +181,8 @@ uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules);
 // window begun anew would be another one under the same key.
 bool AwaitsResult(const HeldFragment& fragment, uint64_t version);
 
-// The update of the fragment's window was taken; what is trained goes into
-// `ahead`.
+// The update of the fragment's window was taken, or awaits its turn; what is
+// trained goes into `ahead`.
 bool IsTaken(const HeldFragment& fragment);
 
 // Whether `steps` more inner steps, and handing their update in, are predicted

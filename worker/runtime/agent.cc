@@ -195,7 +195,9 @@ ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
   }
   for (const LeaseView& lease : view.leases) {
     if (lease.fragment >= input.fragments.size()) continue;
-    input.fragments[lease.fragment].lease = lease;
+    LeaseView& shown = input.fragments[lease.fragment].lease.emplace(lease);
+    // Each turn would cost a whole checkpoint.
+    if (s_.options.checkpoint_with_update && lease.eager) shown.take_after = 0;
   }
   for (const EvalView& eval : view.evals) {
     input.evals.push_back({eval.version, eval.slice, eval.versions});
@@ -337,7 +339,8 @@ void Agent::LeaveIfIdle(const Action& next, const RunView& view) {
   if (view.phase == RunPhase::kFinished) left_idle_ = false;
   WorkerTask task = WorkerTask::kUpkeep;
   if (leaving_ || next.kind == Action::Kind::kBegin ||
-      next.kind == Action::Kind::kStep || next.kind == Action::Kind::kSubmit) {
+      next.kind == Action::Kind::kStep || next.kind == Action::Kind::kDefer ||
+      next.kind == Action::Kind::kSubmit) {
     task = WorkerTask::kTraining;
   } else if (next.kind == Action::Kind::kWait &&
              std::ranges::none_of(s_.local.fragments, &HeldFragment::busy)) {

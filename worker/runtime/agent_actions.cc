@@ -45,12 +45,16 @@ bool BeganWithTokens(const RunView& view) {
 absl::Status Agent::Perform(const Action& action, const RunView& view) {
   using Kind = Action::Kind;
   const Instant begin = s_.options.clock->Now();
-  if (action.kind != Kind::kSubmit) RETURN_IF_ERROR(outbox_.SendCheckpointed());
+  if (action.kind != Kind::kSubmit && action.kind != Kind::kDefer)
+    RETURN_IF_ERROR(outbox_.SendCheckpointed());
   switch (action.kind) {
     case Kind::kBegin:
       return Begin(LeaseOf(view, action.fragment), action.carry);
     case Kind::kStep:  // The steps of an overlap come here too.
       return steps_.TrainStep(view, inbox_.Prefetcher());
+    case Kind::kDefer:
+      s_.machine.Deferred(LeaseOf(view, action.fragment));
+      break;
     case Kind::kSubmit:
       return Submit(LeaseOf(view, action.fragment), begin);
     case Kind::kWait:

@@ -122,6 +122,7 @@ void Outbox::ForgetSpooled(uint32_t fragment) {
 absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   Copy& copy = copies_[lease.fragment];
   const Window& window = s_.local.fragments[lease.fragment].window;
+  const Window& ahead = s_.local.fragments[lease.fragment].ahead;
   SpooledUpdate spooled;
   spooled.file = UpdateFile(lease.fragment);
   spooled.round = lease.round;
@@ -135,7 +136,8 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
                          : window.loss_sum / static_cast<double>(window.losses);
   spooled.value.lr_sum = window.lr_sum;
   spooled.value.grad_norm = window.grad_norm_sum / std::max(1u, window.steps);
-  spooled.value.data_end = data_end;
+  spooled.value.data_end = data_end - ahead.tokens;
+  spooled.value.steps_ahead = ahead.steps;
   spooled.value.stretches = s_.local.fragments[lease.fragment].stretches;
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
   const RunSettings& settings = s_.joined.settings;
@@ -188,7 +190,8 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
 
 bool Outbox::MaySendAgain(const LeaseView& lease) {
   const std::optional<SpooledUpdate>& spooled = copies_[lease.fragment].spooled;
-  if (!IsTaken(s_.local.fragments[lease.fragment])) return false;
+  const SyncState state = s_.local.fragments[lease.fragment].state;
+  if (state == SyncState::kTraining || state == SyncState::kDue) return false;
   s_.machine.Taken(lease, s_.Rules());
   // The file lay on the disk meanwhile; the checkpoint beside it has what it
   // was made from.
@@ -202,6 +205,19 @@ bool Outbox::MaySendAgain(const LeaseView& lease) {
   return false;
 }
 
+void Outbox::TimeTake(const LeaseView& lease, Instant now) {
+  AgentSession::Sync& sync = s_.sync;
+  if (lease.fragment == 0) {
+    sync = {lease.round, now};
+  } else if (std::ranges::count(s_.local.fragments, FragmentJob::kUpload,
+                                &HeldFragment::job) == 0 &&
+             sync.last_upload > sync.began) {
+    // A link that waits for a part's turn is not slow. If that time counted, a
+    // long overlap would ask for a longer one.
+    sync.idle += now - sync.last_upload;
+  }
+}
+
 absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
   Copy& copy = copies_[lease.fragment];
   if (MaySendAgain(lease)) {
@@ -209,7 +225,7 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
     StartSending(lease.fragment);
   } else {
     copy.hand_in_begin = s_.options.clock->Now();
-    if (lease.fragment == 0) s_.sync = {lease.round, copy.hand_in_begin};
+    TimeTake(lease, copy.hand_in_begin);
     RETURN_IF_ERROR(StartSpooling(lease, data_end));
   }
   RETURN_IF_ERROR(CollectHandIn(lease.fragment));
@@ -283,6 +299,7 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
     const Sent sent = copy.sending->Take();
     copy.sending.reset();
     s_.CountJob(sent.taken);
+    s_.sync.last_upload = std::max(s_.sync.last_upload, sent.ended);
     return TakeOverOutcome(fragment, sent);
   }
   return absl::OkStatus();
@@ -298,7 +315,10 @@ void Outbox::FollowVerdicts(const RunView& view) {
     }
   }
   for (uint32_t i = 0; i < copies_.size(); ++i) {
-    if (IsDeliveredIn(s_.local.fragments[i], view.refused_round))
+    const HeldFragment& held = s_.local.fragments[i];
+    // A part that awaits its turn has the refused steps too.
+    if ((held.delivered() || held.state == SyncState::kDue) &&
+        held.window.round == view.refused_round)
       SettleResidual(i, s_.machine.Refused(i));
   }
 }
@@ -356,7 +376,8 @@ Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
   const Instant begin = s_.options.clock->Now();
   absl::StatusOr<UploadOutcome> outcome =
       s_.options.port->Upload(offer, *file, transfer.cancel());
-  return {std::move(outcome), s_.options.clock->Now() - begin};
+  const Instant end = s_.options.clock->Now();
+  return {std::move(outcome), end - begin, end};
 }
 
 absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {

@@ -78,6 +78,7 @@ class Outbox {
   struct Sent {
     absl::StatusOr<UploadOutcome> outcome;
     absl::Duration taken;
+    Instant ended = {};
   };
   struct Copy {
     std::optional<SpooledUpdate> spooled;
@@ -90,6 +91,8 @@ class Outbox {
 
   Rounding RoundingOf(uint32_t fragment, uint64_t round) const;
   void SettleResidual(uint32_t fragment, ResidualFate fate);
+  // Keeps the times from which the sync's length follows.
+  void TimeTake(const LeaseView& lease, Instant now);
   absl::Status StartSpooling(const LeaseView& lease, uint64_t data_end);
   // Returns whether an update for `lease` was spooled before and is still
   // intact.

@@ -81,6 +81,8 @@ struct AgentSession {
     Instant began = {};
     Instant last_arrival = {};
     size_t arrivals = 0;
+    Instant last_upload = {};  // When the latest upload ended.
+    absl::Duration idle = {};  // How long the uplink waited for a part's turn.
   } sync;
 };
 

@@ -179,7 +179,7 @@ void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
     if (++sync.arrivals == copies_.size()) {
       s_.progress.sync_round = sync.round;
       s_.progress.sync_seconds =
-          absl::ToDoubleSeconds(sync.last_arrival - sync.began);
+          absl::ToDoubleSeconds(sync.last_arrival - sync.began - sync.idle);
     }
   }
   // While it was fetched `overlap` steps were made, which count unless the
@@ -258,8 +258,8 @@ void Inbox::StartJob(uint32_t fragment, Threads* threads,
 }
 
 std::function<void(const RunView&)> Inbox::Prefetcher() {
-  const HeldFragment& first = s_.local.fragments[0];
-  if (!IsTaken(first) || first.window.overlap == 0) return nullptr;
+  const HeldFragment& last = s_.local.fragments.back();
+  if (!IsTaken(last) || last.window.overlap == 0) return nullptr;
   return [this](const RunView& view) { StartJobs(view); };
 }
 

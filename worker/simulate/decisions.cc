@@ -55,8 +55,9 @@ void Decisions::AddRound(const RoundRecord& record) {
     Track& track = tracks_[name][record.opened.fragment];
     track.stretches.insert(track.stretches.end(), value.stretches.begin(),
                            value.stretches.end());
-    track.deliveries.push_back(
-        {record.opened.round, value.base_version, value.steps, value.data_end});
+    track.deliveries.push_back({record.opened.round, value.base_version,
+                                value.steps, value.data_end,
+                                value.steps_ahead});
   }
 }
 
@@ -148,12 +149,16 @@ bool Decisions::StartIsDue(const std::string& worker) const {
                     std::greater_equal<>());
 }
 
-Decisions::Place Decisions::PlaceAt(const Track& track, uint64_t position) {
+Decisions::Place Decisions::PlaceAt(const Track& track,
+                                    const HeldFragment& held,
+                                    uint64_t position) {
   Place place;
   for (const Delivery& delivery : track.deliveries) {
     if (delivery.round <= track.delivered) continue;
     if (delivery.end > position) break;
-    place.take = true;
+    place.take = held.state != SyncState::kDue ||
+                 held.ahead.steps >= delivery.steps_ahead;
+    place.take_after = delivery.steps_ahead;
     place.trained_on = {position, delivery.version, delivery.round};
     place.window_steps = delivery.steps;
     return place;
@@ -227,6 +232,8 @@ void Decisions::Show(const std::string& worker, uint32_t fragment,
     lease.window_steps = place.window_steps;
     if (place.window_steps == 0) lease.steps += held.window.steps_done;
     lease.due_step = 0;
+    lease.take_after = place.take_after;
+    lease.eager = false;
   }
 }
 
@@ -270,7 +277,7 @@ AgentOptions::Direction Decisions::Direct(const std::string& worker,
     }
     Track& track = tracks->second[f];
     track.held = held.version;
-    Place place = PlaceAt(track, position);
+    Place place = PlaceAt(track, held, position);
     if (ends && !place.take) place.trained_on = {};
     const bool there = held.version == place.trained_on.version &&
                        held.window.round == place.trained_on.round;

@@ -83,6 +83,7 @@ class Decisions final : public RoundScript {
     uint64_t version = 0;  // That it held.
     uint32_t steps = 0;
     uint64_t end = 0;
+    uint32_t steps_ahead = 0;  // The part was taken so many steps after that.
   };
   // What a worker did with a fragment, in the order of its data.
   struct Track {
@@ -98,11 +99,13 @@ class Decisions final : public RoundScript {
     bool take = false;          // The window ends here.
     Stretch trained_on;         // By the next step.
     uint32_t window_steps = 0;  // Of the round's window; 0: it was not taken.
+    uint32_t take_after = 0;    // As in LeaseView.
   };
 
   explicit Decisions(std::unique_ptr<RunArchive> archive);
   void AddRound(const RoundRecord& record);
-  static Place PlaceAt(const Track& track, uint64_t position);
+  static Place PlaceAt(const Track& track, const HeldFragment& held,
+                       uint64_t position);
   // The next version that was taken over after the one held, and where; null:
   // none.
   static const Stretch* NextVersion(const Track& track);

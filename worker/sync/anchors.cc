@@ -114,14 +114,6 @@ struct HashBuffer {
   PageBuffer run ABSL_GUARDED_BY(mu);
 };
 
-int64_t LargestShare(const Layout& layout, int rank, int ranks) {
-  int64_t largest = 0;
-  for (const FragmentSpec& spec : layout.fragments) {
-    largest = std::max(largest, Division::Of(spec, rank, ranks).own().count);
-  }
-  return largest;
-}
-
 }  // namespace
 
 bool IsFragmentBuffer(absl::string_view name) {
@@ -134,10 +126,7 @@ bool IsBufferOf(uint32_t fragment, absl::string_view name) {
 }
 
 Anchors::Anchors(const Layout& layout, Parameters* local, int rank, int ranks)
-    : layout_(layout),
-      local_(local),
-      ranks_(ranks),
-      staging_(LargestShare(layout, rank, ranks), local) {
+    : layout_(layout), local_(local), ranks_(ranks), staging_(local) {
   int64_t held = 0;
   for (const FragmentSpec& spec : layout.fragments) {
     shares_.push_back({Division::Of(spec, rank, ranks)});
@@ -325,14 +314,16 @@ absl::Status Anchors::CopyLocal(const Division& range,
 }
 
 absl::Span<float> Anchors::Keep(Share& share) {
-  if (share.kept == nullptr) {
-    share.kept = std::make_shared<StagingPool::Buffer>();
-    share.kept->values = PageBuffer(share.anchor.size());
-    if (!share.anchor.empty())
-      share.kept->pinned = local_->Pin(share.kept->values.span());
-  }
-  share.is_kept = true;
-  return share.kept->values.span();
+  if (share.kept == nullptr) share.kept = staging_.Acquire(share.anchor.size());
+  return share.kept->values.span().first(share.anchor.size());
+}
+
+void Anchors::DropKept(Share& share) {
+  if (std::exchange(share.kept, nullptr) == nullptr) return;
+  const auto keeps = [](const Share& other) { return other.kept != nullptr; };
+  // That was the last part of a sync.
+  if (&share == &shares_.back() && std::ranges::none_of(shares_, keeps))
+    staging_.Trim();
 }
 
 absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
@@ -350,18 +341,18 @@ absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
                      std::ranges::any_of(share.division.parts(), is_empty));
   const FragmentSpec& spec = layout_.fragments[fragment];
   const size_t count = share.anchor.size();
-  share.is_kept = false;
+  share.kept.reset();
   std::shared_ptr<StagingPool::Buffer> buffer;
   if (options.keep) {
     RETURN_IF_ERROR(CopyLocal(share.division, Keep(share)));
     buffer = share.kept;
   } else if (options.copy && !options.flatten) {
-    buffer = staging_.Acquire();
+    buffer = staging_.Acquire(count);
     RETURN_IF_ERROR(
         CopyLocal(share.division, buffer->values.span().first(count)));
   }
   if (options.copy && options.flatten) {
-    buffer = staging_.Acquire();
+    buffer = staging_.Acquire(count);
     RETURN_IF_ERROR(ReadUpdate(fragment, {spec.first, spec.elements},
                                buffer->values.span().first(count), true));
   }
@@ -530,7 +521,8 @@ absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
     }
     if (mode == MergeMode::kMixTaken) {
       const absl::Span<const float> kept =
-          shares_[fragment].kept->values.span();
+          shares_[fragment].kept->values.span().first(
+              shares_[fragment].anchor.size());
       MixTaken(mix, anchor.subspan(at, moved),
                kept.subspan(in_share + at, moved), local.first(moved));
       if (keeps_buffers) {
@@ -602,7 +594,7 @@ absl::Status Anchors::MergeShare(uint32_t fragment, const PartReader* change,
     };
     RETURN_IF_ERROR(MovePiece(fragment, all.Piece(at, stride), mode, mix, add));
   }
-  if (mix < 1) shares_[fragment].is_kept = false;
+  if (mix < 1) DropKept(shares_[fragment]);
   return absl::OkStatus();
 }
 
@@ -634,7 +626,7 @@ absl::Status Anchors::AdoptRange(uint32_t fragment, ElementRange range,
   RETURN_IF_ERROR(MovePiece(fragment, piece, mode, mix, replace));
   const FragmentSpec& spec = layout_.fragments[fragment];
   if (mix < 1 && range.end() == spec.first + spec.elements) {
-    shares_[fragment].is_kept = false;
+    DropKept(shares_[fragment]);
   }
   return absl::OkStatus();
 }
@@ -707,8 +699,9 @@ std::vector<Anchors::Held> Anchors::AllHeld() const {
       held.push_back({name, spec.elements, first - spec.first, values});
     }
     if (HasKept(i) && !shares_[i].anchor.empty()) {
-      held.push_back({absl::StrCat(kKeptPrefix, i), spec.elements,
-                      first - spec.first, shares_[i].kept->values.span()});
+      held.push_back(
+          {absl::StrCat(kKeptPrefix, i), spec.elements, first - spec.first,
+           shares_[i].kept->values.span().first(shares_[i].anchor.size())});
     }
   }
   return held;

@@ -81,7 +81,9 @@ class Anchors {
   // Takes anchor minus local of a fragment, whose anchor and residual must stay
   // as they are until the ticket is released.
   virtual absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options);
-  bool HasKept(uint32_t fragment) const { return shares_[fragment].is_kept; }
+  bool HasKept(uint32_t fragment) const {
+    return shares_[fragment].kept != nullptr;
+  }
 
   struct FileOptions {
     Codec codec = Codec::kFp32;
@@ -182,10 +184,8 @@ class Anchors {
     Residual residual = {};
     // The local parameters or a flattened update; null without a ticket.
     std::shared_ptr<StagingPool::Buffer> taken = nullptr;
-    // The local parameters that TakeOptions::keep asked for. All fragments keep
-    // theirs at once, so the pool's buffers would be too large.
+    // The local parameters that TakeOptions::keep asked for, until the merge.
     std::shared_ptr<StagingPool::Buffer> kept = nullptr;
-    bool is_kept = false;
   };
 
   absl::Status Check(uint32_t fragment) const;
@@ -198,6 +198,7 @@ class Anchors {
   // Returns how many values each rank moves to its device at a time.
   int64_t PieceElements() const;
   absl::Span<float> Keep(Share& share);
+  void DropKept(Share& share);
   Residual& ResidualWithoutBuffers(uint32_t fragment);
   // `local` and `delta` may be the same memory.
   void Subtract(uint32_t fragment, int64_t first, absl::Span<const float> local,

@@ -19,18 +19,21 @@ class StagingPool {
   struct Buffer {
     PageBuffer values;
     std::shared_ptr<void> pinned;
+    bool used = false;  // Since the last Trim.
   };
 
-  // Each buffer holds `elements` values. `local` must outlive the pool.
-  StagingPool(int64_t elements, Parameters* local)
-      : elements_(elements), local_(local) {}
+  // `local` must outlive the pool.
+  explicit StagingPool(Parameters* local) : local_(local) {}
 
-  // Runs on the training thread. The buffer returns to the pool when its last
-  // owner drops it, on any thread, and must not outlive the pool.
-  std::shared_ptr<Buffer> Acquire();
+  // Returns a buffer of at least `elements` values, on the training thread. The
+  // buffer returns to the pool when its last owner drops it, on any thread, and
+  // must not outlive the pool.
+  std::shared_ptr<Buffer> Acquire(size_t elements);
+  // Frees the buffers that nobody has used since the last call. It runs on the
+  // training thread too.
+  void Trim();
 
  private:
-  const int64_t elements_;
   Parameters* const local_;
   Mutex mu_;
   std::vector<std::unique_ptr<Buffer>> free_ ABSL_GUARDED_BY(mu_);

@@ -23,7 +23,7 @@ namespace diloco {
 // These names, and those of an UpdateValue, are keys on disk. Never change one.
 DILOCO_FIELDS(Window, round, base_version, steps_done, tokens, steps, loss_sum,
               losses, lr_sum, last, progress, progress_step, grad_norm_sum,
-              overlap);
+              overlap, merge_lead, eager);
 DILOCO_FIELDS(WorkTotals, tokens, skipped_steps, train_seconds,
               transfer_seconds, wait_seconds, bytes_sent, bytes_received);
 DILOCO_FIELDS(SharePart, name, elements, first, count);

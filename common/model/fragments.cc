@@ -117,6 +117,14 @@ absl::Status AssignBalanced(const Fragmentation& of,
     tensors[i].fragment = static_cast<int>(least - filled.begin());
     *least += size(i);
   }
+  if (of.pattern != FragmentPattern::kAscending) return absl::OkStatus();
+  // Parts travel in order, so no other result queues behind the largest part.
+  std::vector<int> by_size(of.count);
+  std::iota(by_size.begin(), by_size.end(), 0);
+  std::ranges::stable_sort(by_size, {}, [&](int f) { return filled[f]; });
+  std::vector<int> place(of.count);
+  for (int i = 0; i < std::ssize(by_size); ++i) place[by_size[i]] = i;
+  for (TensorDecl& tensor : tensors) tensor.fragment = place[tensor.fragment];
   return absl::OkStatus();
 }
 
@@ -216,6 +224,8 @@ const char* FragmentPatternName(FragmentPattern pattern) {
       return "names";
     case FragmentPattern::kBuffersApart:
       return "buffers_apart";
+    case FragmentPattern::kAscending:
+      return "ascending";
   }
   return "unknown";
 }
@@ -235,6 +245,7 @@ absl::StatusOr<std::vector<TensorDecl>> AssignFragments(
       RETURN_IF_ERROR(AssignStrided(fragmentation, tensors));
       break;
     case FragmentPattern::kBalanced:
+    case FragmentPattern::kAscending:
       RETURN_IF_ERROR(AssignBalanced(fragmentation, tensors));
       break;
     case FragmentPattern::kNames:

@@ -56,10 +56,11 @@ constexpr std::array<std::pair<MergeMode, const char*>, 2> kMerges = {{
     {MergeMode::kExact, "exact"},
     {MergeMode::kSlip, "slip"},
 }};
-constexpr std::array<FragmentPattern, 6> kPatterns = {
-    FragmentPattern::kWhole,   FragmentPattern::kSequential,
-    FragmentPattern::kStrided, FragmentPattern::kBalanced,
-    FragmentPattern::kNames,   FragmentPattern::kBuffersApart};
+constexpr std::array<FragmentPattern, 7> kPatterns = {
+    FragmentPattern::kWhole,    FragmentPattern::kSequential,
+    FragmentPattern::kStrided,  FragmentPattern::kBalanced,
+    FragmentPattern::kNames,    FragmentPattern::kBuffersApart,
+    FragmentPattern::kAscending};
 // More than any model has tensors.
 constexpr uint32_t kMaxFragments = 1 << 20;
 

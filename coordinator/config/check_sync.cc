@@ -184,11 +184,17 @@ void ResolveFragments(const RunFile& file) {
       file.config.model.named_tensors || !sync.stagger
           ? FragmentPattern::kBalanced
           : RowOf(sync.preset).pattern;
+  const FragmentPattern inherited = fragments.pattern;  // InheritOrderOfParts.
   fragments.pattern = !fragments.names.empty() ? FragmentPattern::kNames
                       : fragments.count == 1   ? FragmentPattern::kWhole
                       : published == FragmentPattern::kWhole
                           ? FragmentPattern::kStrided
                           : published;
+  if (fragments.pattern != FragmentPattern::kBalanced ||
+      inherited == FragmentPattern::kBalanced)
+    return;
+  if (inherited == FragmentPattern::kAscending || sync.whole_rounds())
+    fragments.pattern = FragmentPattern::kAscending;
 }
 
 // The downlink is multiplied by the number of workers.

@@ -68,7 +68,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .value = Bool(&sync->stagger),
              .doc = "With `false`, all fragments are due at the same step, so "
                     "that upload, outer step and download overlap. The default "
-                    "is then 16 `balanced` fragments. Default: `false` with "
+                    "is then 16 fragments. Default: `false` with "
                     "`transfer: fast`."});
   table.Add({.path = "sync.flatten",
              .value = OrDerived(Bool(&sync->flatten), kFlattenKey, config),
@@ -84,15 +84,18 @@ void AddSync(FieldTable& table, RunConfig* config) {
             {"sequential", FragmentPattern::kSequential},
             {"strided", FragmentPattern::kStrided},
             {"balanced", FragmentPattern::kBalanced},
+            {"ascending", FragmentPattern::kAscending},
             {"buffers_apart", FragmentPattern::kBuffersApart},
             {"names", FragmentPattern::kNames}}),
        .doc = "How tensors are grouped into fragments. `sequential` groups "
               "adjacent layers. `strided` interleaves layers, with a separate "
               "fragment for the embedding, head and final norm. `balanced` "
-              "equalises sizes. `buffers_apart` does too, but sends the "
+              "equalises sizes, and `ascending` sorts those fragments with the "
+              "largest last. `buffers_apart` equalises sizes, but sends the "
               "buffers as a last fragment in fp32. `names` uses "
               "`fragment_names`. Default: "
-              "`whole` for one fragment, otherwise `strided`, or `balanced` "
+              "`whole` for one fragment, `ascending` for the pipelined ones of "
+              "`transfer: fast`, otherwise `strided`, or `balanced` "
               "for Python models and with `stagger: false`, or `buffers_apart` "
               "if the model has buffers."});
   table.Add(

@@ -182,7 +182,7 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
                   : FragmentsOf(row, CountLayers(ModelTensors(config.model)))),
        number(sync.fragments.count)},
       {"sync.pattern",
-       FragmentPatternName(pipelines ? FragmentPattern::kBalanced
+       FragmentPatternName(pipelines ? FragmentPattern::kAscending
                                      : row.pattern),
        FragmentPatternName(sync.fragments.pattern)},
       {"sync.overlap", row.adapts ? "auto" : number(row.overlap),

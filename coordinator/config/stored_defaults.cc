@@ -81,6 +81,19 @@ void DropUnsuitedDefaults(const RunFile& file, const StoredDefaultsOf& trunk) {
   }
 }
 
+// `balanced` and `ascending` have the same fragments in different orders. A
+// file that leaves the choice open gets the order of the run that it stems
+// from.
+void InheritOrderOfParts(const RunFile& file, const std::string& state_dir) {
+  if (!file.IsOpen("sync.pattern")) return;
+  SettingValues began = SettingsAtStart(file.fs, state_dir);
+  for (const FragmentPattern pattern :
+       {FragmentPattern::kBalanced, FragmentPattern::kAscending}) {
+    if (began["sync.pattern"] == FragmentPatternName(pattern))
+      file.config.sync.fragments.pattern = pattern;
+  }
+}
+
 // Returns the defaults of a run that began before runs stored them.
 SettingValues MigratedDefaults(FileSystem* fs, const std::string& state_dir) {
   SettingValues values = ParseSettings(SeenRunFile(fs, state_dir));
@@ -227,6 +240,8 @@ absl::StatusOr<SettingValues> ReadStoredDefaults(
 
 void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source) {
   SettingValues& defaults = file.config.defaults;
+  if (!source.replayed_dir.empty())
+    InheritOrderOfParts(file, source.replayed_dir);
   if (defaults.empty()) return;
   // A migration has a value for every key, even for those that were chosen.
   if (!file.fs->Exists(DefaultsPath(source.state_dir))) {
@@ -242,6 +257,7 @@ void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source) {
       defaults["listen.control"] = "0.0.0.0:7600";
   }
   if (source.relation != Relation::kSameRun) DropUnsuitedDefaults(file, source);
+  InheritOrderOfParts(file, source.state_dir);
   for (const auto& [key, value] : defaults) {
     if (file.table.IsSet(key)) continue;
     if (file.table.Find(key) == nullptr ||

@@ -23,6 +23,8 @@ enum class Relation { kSameRun, kContinuingFork, kFreshFork };
 struct StoredDefaultsOf {
   std::string state_dir;  // Empty for the file's own state.dir.
   Relation relation = Relation::kSameRun;
+  // A replay is a new run, but numbers its parts as the run in this directory.
+  std::string replayed_dir = {};
 };
 
 // Works like the LoadRunConfig of config.h, but takes the stored defaults and

@@ -103,7 +103,7 @@ Fragmentation FragmentsOf(const v1::ExportDescription& description) {
   for (const FragmentPattern pattern :
        {FragmentPattern::kSequential, FragmentPattern::kStrided,
         FragmentPattern::kBalanced, FragmentPattern::kNames,
-        FragmentPattern::kBuffersApart}) {
+        FragmentPattern::kBuffersApart, FragmentPattern::kAscending}) {
     if (description.pattern() == FragmentPatternName(pattern)) {
       fragments.pattern = pattern;
     }

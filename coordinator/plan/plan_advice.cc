@@ -49,10 +49,12 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
   sync.stagger = !sync.overlap_auto;
   if (sync.overlap_auto) {
     const uint32_t count = DefaultFragments(config);
-    sync.fragments = {
-        count == 1 ? FragmentPattern::kWhole : FragmentPattern::kBalanced,
-        count,
-        {}};
+    // A run that has started cannot change the order of its parts.
+    const FragmentPattern equal =
+        sync.fragments.pattern == FragmentPattern::kBalanced
+            ? FragmentPattern::kBalanced
+            : FragmentPattern::kAscending;
+    sync.fragments = {count == 1 ? FragmentPattern::kWhole : equal, count, {}};
     const Fragmentation apart = {
         FragmentPattern::kBuffersApart, std::max(2U, count), {}};
     if (ModelLayout(config.model, apart).ok()) sync.fragments = apart;

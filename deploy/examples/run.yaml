@@ -68,7 +68,7 @@ sync:
   # flatten: auto            # equalise singular values in long runs with AdamW
   # fragments: 16            # parts of the model, each with its own outer step
   # stagger: false           # true: fragments are due at different steps
-  # pattern: balanced        # or whole, sequential, names, strided
+  # pattern: ascending       # or whole, balanced, sequential, names, strided
   # fragment_names: none     # one pattern per fragment: ["*embed*|*norm*", "*"]
   interval: 25               # inner steps per round (H); default: auto
   # min_interval: 12         # the shortest value of interval: auto

@@ -448,7 +448,8 @@ void WarnOfOtherPool(const RunConfig& config, size_t workers) {
 absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
   FileSystem* const fs = FileSystem::Posix();
   // A simulation is a new run, whatever the file's state.dir holds.
-  const StoredDefaultsOf own = {JoinPath(a.out, "state")};
+  const StoredDefaultsOf own = {.state_dir = JoinPath(a.out, "state"),
+                                .replayed_dir = a.decisions};
   ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunConfig(fs, a.config, own));
   if (loaded.config.model.named_tensors) {
     return absl::InvalidArgumentError(

@@ -84,6 +84,13 @@ class StartedRun {
     REQUIRE(loaded.ok());
     return loaded->config;
   }
+  RunConfig Replay(const std::string& text) {
+    Write("replay.yaml", text);
+    const auto loaded = LoadRunConfig(
+        &fs_, "replay.yaml", {.state_dir = "out", .replayed_dir = "state"});
+    REQUIRE(loaded.ok());
+    return loaded->config;
+  }
   // Makes it a run of a release that stored no defaults.
   void ForgetDefaults() { REQUIRE(fs_.Remove(kDefaultsFile).ok()); }
 
@@ -248,6 +255,24 @@ TEST_CASE("a fork inherits the defaults, but those that follow a changed key") {
   CHECK(plain.sync.up == Codec::kFp16);
   CHECK(plain.sync.fragments == trunk.began().sync.fragments);
   CHECK(trunk.Fork(MinimalRun("outer: {rule: adam}")).outer.lr == 0.01);
+}
+
+TEST_CASE("a run, its forks and its replays keep the order of its parts") {
+  const Fragmentation fresh = NewRun(MinimalRun()).sync.fragments;
+  CHECK(fresh.pattern == FragmentPattern::kAscending);
+  const std::string pattern =
+      GENERATE(as<std::string>{}, "balanced", "ascending");
+  StartedRun run(MinimalRun("sync: {pattern: " + pattern + "}"));
+  const Fragmentation began = run.began().sync.fragments;
+  if (GENERATE(false, true)) run.ForgetDefaults();
+  for (const char* transfer : {"fast", "plain"}) {
+    const std::string sync = absl::StrCat(
+        "sync: {preset: diloco, stagger: false, transfer: ", transfer,
+        ", fragments: ", fresh.count, "}");
+    CHECK(run.Fork(MinimalRun(sync)).sync.fragments == began);
+  }
+  CHECK(run.Replay(MinimalRun()).sync.fragments == began);
+  CHECK(run.Restart(MinimalRun()).sync.fragments == began);
 }
 
 TEST_CASE("a fork's rounds suit its own sites and its own length") {

@@ -107,6 +107,24 @@ TEST_CASE("balanced: the largest fragment has at most 4/3 of the best share") {
   }
 }
 
+TEST_CASE("ascending: the fragments of balanced, with the largest last") {
+  const ModelConfig config = SmallConfig(6, true);
+  const uint32_t count = GENERATE(1u, 2u, 16u, 24u);
+  const Fragmentation ascending{FragmentPattern::kAscending, count, {}};
+  const auto sorted = Assigned(config, ascending);
+  std::map<int, int> place;
+  for (const auto& [name, fragment] :
+       Assigned(config, {FragmentPattern::kBalanced, count, {}})) {
+    const int first = place.emplace(fragment, sorted.at(name)).first->second;
+    CHECK(sorted.at(name) == first);
+  }
+  const auto layout = ModelLayout(config, ascending);
+  REQUIRE(layout.ok());
+  CHECK(std::ranges::is_sorted(layout->fragments, {}, &FragmentSpec::elements));
+  if (count >= 16)
+    CHECK(sorted.at("model.embed_tokens.weight") + 1 == std::ssize(place));
+}
+
 TEST_CASE("names: the first pattern that matches takes the tensor") {
   const auto fragments =
       Assigned(SmallConfig(2, false),

@@ -558,6 +558,20 @@ std::optional<uint32_t> PartOutOfTurn(const LocalState& local,
   return std::nullopt;
 }
 
+// Returns `merge`, or first the end of another part's window. A result can come
+// before the overlap has begun, and its timing must not decide when it merges.
+Action AfterWindowsEnd(const Action& merge, const LocalState& local,
+                       const ViewInput& view, const SyncRules& rules,
+                       RoundPhase phase) {
+  const Window& window = local.fragments[merge.fragment].window;
+  if (window.overlap == 0) return merge;
+  const Action next = NextOfWindows(local, view, rules, phase);
+  const HeldFragment& other = local.fragments[next.fragment];
+  const bool ends = (next.kind == Kind::kDefer || next.kind == Kind::kSubmit) &&
+                    !IsTaken(other) && other.window.round == window.round;
+  return ends ? next : merge;
+}
+
 bool CanStillSubmit(const ViewInput& view) {
   return view.phase == RunPhase::kRunning ||
          std::ranges::any_of(
@@ -593,7 +607,8 @@ Action NextAction(const LocalState& local, const ViewInput& view,
     return next.kind == Kind::kStep ? Action{} : next;
   }
   if (const auto pull = NextPull(local, view)) return *pull;
-  if (const auto merge = NextMerge(local, view, rules, phase)) return *merge;
+  if (const auto merge = NextMerge(local, view, rules, phase))
+    return AfterWindowsEnd(*merge, local, view, rules, phase);
   if (local.probe_due && !finished)
     return {.kind = Kind::kProbe, .version = ThetaVersion(local)};
   for (const ViewInput::Eval& eval : view.evals) {

@@ -539,6 +539,8 @@ std::optional<uint32_t> PartOutOfTurn(const LocalState& local,
     if (part.held.state != SyncState::kDue || part.held.busy() ||
         !IsWorking(part, rules) || part.seen.lease->round != window.round)
       continue;
+    // A replay has no due steps, and takes each part where its record does.
+    if (part.seen.lease->due_step == 0) break;
     const bool link_is_idle =
         std::ranges::count(local.fragments, FragmentJob::kUpload,
                            &HeldFragment::job) == 0;

@@ -207,6 +207,13 @@ MergeEffect RoundMachine::Merged(uint32_t fragment, uint64_t version,
   if (AwaitsResult(held, version) && !AwaitsResult(held, plan.newest))
     return {MergeEffect::Mode::kMix, /*mix=*/1};
   const MergeEffect effect = EffectOfMerge(held, plan);
+  // Further steps would stay in this part, although they are trained on other
+  // parts that are about to be discarded or carried.
+  if (IsTaken(held) && held.state != State::kAccepted) {
+    for (HeldFragment& part : state_.fragments) {
+      if (part.window.round == window.round) part.window.overlap = 0;
+    }
+  }
   // Only a fixed number of overlapped steps counts although it is overwritten.
   if (effect.mode == MergeEffect::Mode::kMix && plan.mix == 0 &&
       (rules.slip || held.overwritable.has_value() ||

@@ -83,7 +83,7 @@ class RoundMachine {
   // Requires: kTaken or kLate.
   ResidualFate Accepted(uint32_t fragment, absl::Span<const Stretch> sent);
   // The coordinator has refused the update, or another part of it. An overlap
-  // runs to its end, and Merged or Begun then discards the update's steps.
+  // runs to its first merge. Merged or Begun then discards the update's steps.
   // Requires: any state but kTraining.
   ResidualFate Refused(uint32_t fragment);
   // The round closed without the update. A leased overlap ends. Merged or Begun
@@ -103,6 +103,7 @@ class RoundMachine {
   //   which were trained on top of them.
   // - Unsent steps are all carried into the next window if `plan.carry` is set,
   //   and all discarded otherwise.
+  // Unless the update was accepted, the other parts' overlap ends too.
   // The last round discards `ahead`. A fixed `sync.overlap`, `sync.mix` and
   // `merge: slip` have other rules (docs/algorithm.md).
   // The caller passes the versions of one plan in ascending order.

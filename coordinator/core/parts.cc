@@ -73,7 +73,9 @@ WholeUpdate JoinUpdate(const RoundContext& round, const StoredUpdate& first) {
   }
   whole.announced = offer != nullptr;
   whole.known = whole.absent == 0 || offer_is_true;
-  if (auto forecast = ForecastParts(round, first)) {
+  auto forecast = ForecastParts(round, first);
+  const bool in_turn = forecast.has_value();
+  if (forecast.has_value()) {
     // A part that has arrived has its own norm. Its digest is left out, because
     // copies of one update need not have as many parts here.
     for (uint32_t f = 1; f < forecast->size(); ++f) {
@@ -92,10 +94,22 @@ WholeUpdate JoinUpdate(const RoundContext& round, const StoredUpdate& first) {
   whole.update.norm = 0;
   for (const OfferedPart& part : whole.parts)
     whole.update.norm = std::hypot(whole.update.norm, part.norm);
-  const double rest = PaceOf(round.soft, first.worker).upload *
-                      static_cast<double>(whole.absent) / round.open().parts;
-  whole.complete_at =
-      whole.absent == 0 ? whole.last_arrival : round.now + absl::Seconds(rest);
+  const auto time_of = [&](size_t parts) {
+    return absl::Seconds(PaceOf(round.soft, first.worker).upload *
+                         static_cast<double>(parts) / round.open().parts);
+  };
+  whole.complete_at = whole.absent == 0 ? whole.last_arrival
+                                        : round.now + time_of(whole.absent);
+  // Parts in turn may wait for the round's release. They are therefore judged
+  // by when the link could have carried them.
+  if (in_turn && whole.absent > 0) {
+    const auto& arrivals = round.times().arrivals;
+    const auto at = arrivals.find(first.worker);
+    const Instant began =
+        at == arrivals.end() ? round.times().started_at : at->second;
+    whole.complete_at =
+        std::min(whole.complete_at, began + time_of(round.open().parts - 1));
+  }
   return whole;
 }
 

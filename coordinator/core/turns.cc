@@ -5,8 +5,6 @@
 #include <numeric>
 
 #include "absl/strings/str_format.h"
-#include "coordinator/core/deadline.h"
-#include "coordinator/core/pace.h"
 #include "coordinator/core/parts.h"
 
 namespace diloco {
@@ -95,9 +93,7 @@ bool NeedsAllParts(const RoundContext& round, const std::string& worker) {
   if (RefusalOfAnyPart(round.state, worker) != nullptr) return true;
   const auto first = round.open().committed.find(worker);
   if (first == round.open().committed.end()) return false;
-  return !ForecastParts(round, first->second).has_value() ||
-         absl::Seconds(PaceOf(round.soft, worker).upload) >=
-             DeadlineLeft(round);
+  return !ForecastParts(round, first->second).has_value();
 }
 
 }  // namespace

@@ -209,7 +209,7 @@ MergeEffect RoundMachine::Merged(uint32_t fragment, uint64_t version,
   const MergeEffect effect = EffectOfMerge(held, plan);
   // Further steps would stay in this part, although they are trained on other
   // parts that are about to be discarded or carried.
-  if (IsTaken(held) && held.state != State::kAccepted) {
+  if (window.round != 0 && held.state != State::kAccepted) {
     for (HeldFragment& part : state_.fragments) {
       if (part.window.round == window.round) part.window.overlap = 0;
     }

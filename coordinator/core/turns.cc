@@ -102,6 +102,12 @@ uint32_t TurnSteps(const RoundContext& round, const Lease& lease) {
   const std::vector<const StoredUpdate*> last =
       LastParts(round.state, lease.worker);
   if (!AllowsForecast(round, last)) return 0;
+  const UpdateValue& first = last[0]->value;
+  // The later parts of a drained worker's last update may be almost empty.
+  if (2 * uint64_t{first.steps} < lease.steps) return 0;
+  // Under a new codec, the parts' sizes would change as the round closes them.
+  if (first.codec != round.policy.fragments.CodecOf(0, round.policy.codec_up))
+    return 0;
   const Timeline times = TimelineOf(last);
   const double longest = lease.overlap * times.upload / times.sync;
   return static_cast<uint32_t>(std::round(

@@ -10,7 +10,8 @@ from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 ROUNDS = 4
 OVERLAP = INTERVAL // 2
-SYNC = {"transfer": "fast", "up": "fp32", "down": "fp32", "overlap": "50%"}
+# The whole model is one part, which is taken and merged at once.
+SYNC = {"transfer": "fast", "fragments": 1, "up": "fp32", "down": "fp32", "overlap": "50%"}
 
 
 def weights(model):

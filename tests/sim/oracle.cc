@@ -301,7 +301,8 @@ void Oracle::CheckOuterStep(const RoundClosed& closed) {
     progress =
         std::max(progress, lease.progress + lease.steps * lease.progress_step);
   }
-  const double overlap = static_cast<double>(longest.overlap) / longest.steps;
+  const double overlap =
+      static_cast<double>(longest.overlap - longest.turn_steps) / longest.steps;
   const double full =
       std::max(std::min(0.5, policy_.step.momentum),
                policy_.step.momentum - overlap * (1 - policy_.step.momentum));

@@ -361,6 +361,15 @@ void DrawUnequalSites(const SimOptions& options, Plan& plan) {
   }
 }
 
+// Slows all links until an upload takes several quick steps, so that `auto`
+// gives the parts turns.
+void DrawThinLinks(const SimOptions& options, Plan& plan) {
+  Stream stream(options.seed, "thin links");
+  if (!stream.Chance(0.5)) return;
+  for (double& link : plan.link)
+    link = std::max(link, 3 + 5 * stream.Uniform());
+}
+
 // In a third of the runs the data is leased: of a few small files, so that
 // there are several epochs, some of which not every worker holds. In half of
 // those runs, the files are pieces of text.
@@ -492,6 +501,7 @@ Plan DrawPlan(const SimOptions& options) {
   plan.link.assign(plan.factor.size(), 1);
   if (options.first_run && options.seed % 3 != 1)
     DrawUnequalSites(options, plan);
+  if (quick && policy.overlap_auto) DrawThinLinks(options, plan);
   DrawFiles(options, plan);
   Stream times(options.seed, "times");
   // Runs with faults take longer than the nominal time.

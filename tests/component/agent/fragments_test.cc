@@ -5,6 +5,7 @@
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/fold_kernel.h"
 #include "tests/component/agent/agent_run.h"
+#include "tests/component/agent/virtual_run.h"
 
 namespace diloco {
 namespace {
@@ -141,6 +142,50 @@ TEST_CASE(
     Fragmented fixture(2);
     fixture.settings.overlap = overlap;
     fixture.settings.mix = 0.5;
+    RunWithCrashBefore(stop_before, fixture);
+    REQUIRE(fixture.Digests() == expected);
+  }
+}
+
+// Six rounds of ten steps overlap eight. From the second on, parts take turns.
+struct InTurn : Fragmented {
+  InTurn() : Fragmented(2) {
+    settings.stagger = policy.stagger = false;
+    settings.whole_rounds = policy.whole_rounds = true;
+    policy.fast_transfer = true;
+    policy.overlap_share = 0.8;
+    policy.interval = 10;
+    settings.train.tokens *= 2;
+    policy.train_tokens = settings.train.tokens;
+  }
+};
+
+TEST_CASE("a fixed share repeats its turns whatever the link's speed") {
+  InTurn calm;
+  const std::vector<Digest> expected = RunFragments(calm, 2);
+  // Every call takes 20 ms, which is many steps or a small part of one.
+  for (const absl::Duration step : {absl::Milliseconds(1), absl::Seconds(1)}) {
+    CAPTURE(absl::FormatDuration(step));
+    InTurn fixture;
+    VirtualRun run(fixture);
+    const VirtualWorker& a = run.AddWorker(0, step);
+    const VirtualWorker& b = run.AddWorker(1, step);
+    run.Until([&] { return a.base.ended && b.base.ended; });
+    CHECK(std::ranges::any_of(a.offers, [](const UpdateOffer& offer) {
+      return offer.steps_ahead > 0;
+    }));
+    const StatusReport status = run.Status();
+    for (uint32_t f = 0; f < kFragmentCount; ++f)
+      CHECK(status.fragments[f].digest == expected[f]);
+  }
+}
+
+TEST_CASE("a worker that restarts between two parts resumes bit for bit") {
+  InTurn calm;
+  const std::vector<Digest> expected = RunFragments(calm, 2);
+  for (const int stop_before : {21, 22, 24, 26}) {
+    CAPTURE(stop_before);
+    InTurn fixture;
     RunWithCrashBefore(stop_before, fixture);
     REQUIRE(fixture.Digests() == expected);
   }

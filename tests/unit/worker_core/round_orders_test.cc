@@ -22,6 +22,10 @@ using Kind = Action::Kind;
 
 enum class Upload { kNone, kWriting, kAccepted, kRefused, kLate };
 
+// With turns, the second part is taken a step after the first. The first is
+// merged a step before the second, or on arrival.
+enum class Turns { kNone, kFixed, kEager };
+
 struct PartSteps {
   uint32_t local = 0;  // Steps in the weights, beyond the global model.
   uint32_t taken = 0;
@@ -52,7 +56,7 @@ struct SyncWorld {
   }
 
   void OpenRound() {
-    closed = false;
+    closed = released = false;
     if (++round > rounds) {
       view.phase = RunPhase::kFinished;
       return;
@@ -67,17 +71,28 @@ struct SyncWorld {
       lease.due_step = lease_steps * round;
       lease.overlap = overlap;
       lease.last = round == rounds;
+      lease.take_after = turns == Turns::kNone ? 0 : i;
+      lease.merge_lead = turns == Turns::kFixed ? 1 - i : 0;
+      lease.eager = turns == Turns::kEager;
     }
   }
 
-  // The parts that have arrived count only if all have, and none was refused.
+  // The first part counts from now on, whatever becomes of the second.
+  void Release() {
+    released = true;
+    view.fragments[0].lease.reset();
+  }
+
+  // Without a release, the parts that have arrived count only if all have, and
+  // none was refused.
   void CloseRound() {
     closed = true;
     const bool whole = std::ranges::all_of(
         parts,
         [this](const PartSteps& part) { return part.accepted_round == round; });
+    incomplete |= released && !whole;
     for (PartSteps& part : parts) {
-      if (whole || part.accepted_round != round) continue;
+      if (whole || released || part.accepted_round != round) continue;
       part.counted &= ~part.taken;
       part.accepted_round = 0;
       if (refused_round != round) part.withdrawn_round = round;
@@ -123,8 +138,12 @@ struct SyncWorld {
   // A view may overturn a receipt.
   void FollowVerdicts() {
     for (const uint32_t i : {0, 1}) {
-      if (!Held(i).delivered()) continue;
       const uint64_t own = Held(i).window.round;
+      if (Held(i).state == SyncState::kDue && own == refused_round) {
+        parts[i].spooled_round = own;  // It shares the update's fate.
+        machine.Refused(i);
+      }
+      if (!Held(i).delivered()) continue;
       if (own == parts[i].withdrawn_round) machine.Withdrawn(i, {});
       if (own == refused_round) machine.Refused(i);
     }
@@ -155,6 +174,9 @@ struct SyncWorld {
     const bool keep = machine.Taken(view.fragments[i].lease.value(), rules);
     if (std::exchange(part.spooled_round, round) != round) {
       part.taken = part.local;
+      // The steps until the part's turn count in the next update.
+      for (uint32_t n = 0; n < Held(i).ahead.steps; ++n)
+        part.taken &= ~std::bit_floor(part.taken);
       part.keeps_weights = keep;
     }
     Expect(std::cmp_equal(std::popcount(part.taken), Held(i).window.steps),
@@ -181,6 +203,12 @@ struct SyncWorld {
     if (Held(i).state == SyncState::kTaken) TakeReceipt(i, AnswerAbout(i));
     CatchUpPlan plan =
         PlanCatchUp(Held(i), action.version, action.carry, rules);
+    const Window window = Held(i).window;
+    if (turns == Turns::kFixed && may_drain && may_fail && may_miss) {
+      Expect(window.last ||
+                 Held(i).ahead.steps + window.merge_lead == window.overlap,
+             "that timing does not move a merge");
+    }
     const MergeEffect effect = machine.Merged(i, action.version, plan, rules);
     uint32_t removed = effect.mode == MergeEffect::Mode::kMix ? ~0U : 0;
     if (effect.mode == MergeEffect::Mode::kMixTaken) {
@@ -228,15 +256,18 @@ struct SyncWorld {
       Remove(parts[i], discarded > 0 ? ~0U : 0, discarded);
     } else if (action.kind == Kind::kStep) {
       Step();
+    } else if (action.kind == Kind::kDefer) {
+      machine.Deferred(view.fragments[i].lease.value());
     } else if (action.kind == Kind::kSubmit) {
       Submit(i);
     } else if (action.kind == Kind::kCatchUp) {
       Merge(action);
     } else {
       Expect(action.kind == Kind::kLeave, "no other action");
-      // A failed write or a refusal can leave steps in only one part, which is
-      // no update. The worker then warns, and its checkpoint keeps them.
-      if ((may_fail && refused_round == 0) ||
+      // A failed write, a refusal or a missed second part can leave steps in
+      // only one part, which is no update. The worker then warns, and its
+      // checkpoint keeps them.
+      if ((may_fail && refused_round == 0 && !incomplete) ||
           UnsubmittedSteps(machine.state(), rules) == 0)
         ExpectAllCounted();
       Restart();
@@ -250,7 +281,7 @@ struct SyncWorld {
       (key.push_back(static_cast<char16_t>(numbers)), ...);
     };
     add(round, refused_round, closed, steps, view.leaving, may_drain, may_fail,
-        may_miss);
+        may_miss, released, incomplete);
     for (const uint32_t i : {0, 1}) {
       const HeldFragment& held = Held(i);
       const Window& window = held.window;
@@ -258,7 +289,7 @@ struct SyncWorld {
       add(view.fragments[i].lease.value_or(LeaseView{}).window_steps,
           held.version.value(), held.state, held.ahead.steps,
           held.overwritable.value_or(99), window.round, window.base_version,
-          window.steps, window.steps_done, window.overlap,
+          window.steps, window.steps_done, window.overlap, window.merge_lead,
           view.fragments[i].version, part.local, part.taken, part.counted,
           part.spooled_round, part.accepted_round, part.withdrawn_round,
           part.keeps_weights, part.told_late, part.upload);
@@ -270,6 +301,7 @@ struct SyncWorld {
   SyncRules rules = {.whole_rounds = true};
   ViewInput view;
   std::array<PartSteps, 2> parts;
+  Turns turns = Turns::kNone;
   uint32_t overlap = 0;
   uint32_t lease_steps = 3;
   uint64_t rounds = 3;
@@ -277,6 +309,8 @@ struct SyncWorld {
   uint64_t refused_round = 0;
   uint32_t steps = 0;
   bool closed = false;
+  bool released = false;
+  bool incomplete = false;  // A round has counted only its first part.
   // Each of these faults happens at most once, and a restart at any time.
   bool may_drain = true;
   bool may_fail = true;
@@ -305,16 +339,20 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
     if (part.upload == Upload::kWriting) after("arrival ", i).Arrive(i);
     if (part.upload > Upload::kWriting)
       after("receipt ", i).TakeReceipt(i, part.upload);
-    if (part.upload == Upload::kWriting && world.may_miss && !world.closed)
+    if (part.upload == Upload::kWriting && world.may_miss && !world.closed &&
+        !world.released)
       after("refusal ", i).Refuse(i);
     if (part.upload == Upload::kWriting && world.may_fail)
       after("failed write ", i).FailWrite(i);
     if (world.view.fragments[i].version == world.round) {
       ++published;
-    } else if (world.closed) {
+    } else if (world.closed || (world.released && i == 0)) {
       ++after("result ", i).view.fragments[i].version;
     }
   }
+  if (world.turns != Turns::kNone && !world.closed && !world.released &&
+      world.parts[0].accepted_round == world.round)
+    after("release").Release();
   if (!world.closed && arrived == 2) after("round closes").CloseRound();
   if (published == 2) after("round opens").OpenRound();
   world.Expect(!next.empty(), "no deadlock");
@@ -329,8 +367,11 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
       world.round < world.rounds) {
     SyncWorld& called = after("last call");
     called.may_miss = false;
-    for (auto& seen : called.view.fragments)
-      seen.lease.value().window_steps = kLastCallSteps;
+    for (auto& seen : called.view.fragments) {
+      LeaseView& lease = seen.lease.value();
+      lease.window_steps = kLastCallSteps;
+      lease.take_after = lease.merge_lead = 0;
+    }
   }
   for (const Leaving how : {Leaving::kAfterWindow, Leaving::kWithSteps}) {
     if (!world.may_drain) break;
@@ -344,6 +385,11 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
 TEST_CASE("each step counts once in every order of a sync's events") {
   SyncWorld start;
   SECTION("exact") { start.overlap = GENERATE(0, 2, 3); }
+  SECTION("in turn") {
+    start.turns = GENERATE(Turns::kFixed, Turns::kEager);
+    start.overlap = 2;
+    start.rounds = 2;
+  }
   SECTION("slip") {
     // The parts merge at any step, which multiplies the orders.
     start.rounds = 2;
@@ -351,7 +397,7 @@ TEST_CASE("each step counts once in every order of a sync's events") {
     start.rules.slip = true;
     start.rules.overlap = start.lease_steps = 1;
   }
-  CAPTURE(start.overlap);
+  CAPTURE(start.overlap, start.turns);
   start.view.phase = RunPhase::kRunning;
   start.view.fragments.resize(2);
   LocalState local;
@@ -369,7 +415,7 @@ TEST_CASE("each step counts once in every order of a sync's events") {
   for (std::deque worlds = {start}; !worlds.empty(); worlds.pop_front()) {
     const SyncWorld& world = worlds.front();
     phases.insert(PhaseOf(world.machine.state(), world.view));
-    states.insert(world.Held(0).state);
+    states.insert({world.Held(0).state, world.Held(1).state});
     withdrawn |= world.parts[0].withdrawn_round != 0;
     const Action action =
         NextAction(world.machine.state(), world.view, world.rules);
@@ -386,7 +432,7 @@ TEST_CASE("each step counts once in every order of a sync's events") {
   CAPTURE(seen.size());
   CHECK(ended_after_all_faults);
   CHECK(withdrawn);
-  CHECK(states.size() == 5);
+  CHECK(states.size() == (start.turns == Turns::kNone ? 5 : 6));
   CHECK(phases.size() == (start.overlap > 0 ? 4 : 3));
 }
 

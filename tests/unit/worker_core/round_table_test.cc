@@ -16,8 +16,8 @@ namespace diloco {
 namespace {
 
 using Event = std::function<void(RoundMachine&)>;
-constexpr std::array kStates = {"Training", "Taken", "Late", "Accepted",
-                                "Refused"};
+constexpr std::array kStates = {"Training", "Due",      "Taken",
+                                "Late",     "Accepted", "Refused"};
 
 void MergeNext(RoundMachine& machine) {
   CatchUpPlan plan = PlanCatchUp(machine.state().fragments[0], 4, true, {});
@@ -25,7 +25,8 @@ void MergeNext(RoundMachine& machine) {
 }
 
 void Restart(RoundMachine& machine) {
-  const bool spooled = IsTaken(machine.state().fragments[0]);
+  const HeldFragment& held = machine.state().fragments[0];
+  const bool spooled = IsTaken(held) && held.state != SyncState::kDue;
   machine.Restored(machine.state(), {{.round = spooled ? 4U : 0U}});
 }
 
@@ -40,6 +41,7 @@ std::string StateAfter(size_t before, const Event& event) {
     held.state = static_cast<SyncState>(before);
     held.version = 3;
     held.window = {.round = 4, .base_version = 3, .steps = 2};
+    if (IsTaken(held)) held.ahead.steps = 1;
     RoundMachine machine(local);
     event(machine);
     _exit(static_cast<int>(machine.state().fragments[0].state));
@@ -55,6 +57,7 @@ TEST_CASE("the README's table of states and events matches the code") {
   const std::vector<std::pair<std::string, Event>> events = {
       {"Begun", [](auto& m) { m.Begun({.round = 5}, true, {}); }},
       {"Stepped", [](auto& m) { m.Stepped({}); }},
+      {"Deferred", [](auto& m) { m.Deferred({.round = 4}); }},
       {"Taken", [](auto& m) { m.Taken({.round = 4}, {}); }},
       {"WriteFailed", [](auto& m) { m.WriteFailed(0); }},
       {"Accepted", [](auto& m) { m.Accepted(0, {}); }},
@@ -65,7 +68,7 @@ TEST_CASE("the README's table of states and events matches the code") {
       {"Restored", Restart}};
   std::string table = "| Event |";
   for (const char* state : kStates) absl::StrAppend(&table, " ", state, " |");
-  table += "\n|---|---|---|---|---|---|\n";
+  table += "\n|---|---|---|---|---|---|---|\n";
   for (const auto& [name, event] : events) {
     absl::StrAppend(&table, "| ", name, " |");
     for (size_t state = 0; state < kStates.size(); ++state)

@@ -3,6 +3,27 @@
 #include <algorithm>
 
 namespace diloco {
+namespace {
+
+// Staggered fragments get their leases at different times. A worker may so have
+// trained under another fragment's lease before it got this fragment's.
+uint64_t StepsUnderOtherLeases(const RoundContext& round,
+                               const std::string& worker) {
+  const State& state = round.state;
+  if (state.fragments.size() <= state.parts) return 0;
+  uint64_t max_steps = 0;
+  for (uint32_t f = 0; f < state.fragments.size(); ++f) {
+    if (f == round.fragment) continue;
+    const FragmentState& other = state.fragments[f];
+    uint64_t steps = other.WindowOf(worker).account.steps;
+    if (other.open.has_value() && other.open->leases.contains(worker))
+      steps += other.open->leases.at(worker).steps;
+    max_steps = std::max(max_steps, steps);
+  }
+  return max_steps;
+}
+
+}  // namespace
 
 void AccountForRound(const State& state, FragmentState& fragment) {
   const OpenRound& open = fragment.open.value();
@@ -28,6 +49,7 @@ uint64_t TokenLimit(const RoundContext& round, const Lease& lease,
   const LeaseAccount account = round.of().WindowOf(lease.worker).account;
   const uint64_t batch = round.policy.batch_tokens;
   uint64_t steps = account.steps + lease.steps + lease.overlap;
+  steps += StepsUnderOtherLeases(round, lease.worker);
   // No lease states a fixed overlap, or the steps before a merge that slips.
   steps += (account.missed + 2) * round.policy.overlap;
   if (!round.rules.workers_block) steps *= 2;

@@ -102,6 +102,10 @@ diloco_sim_operations(_store --store --runs 4 --fragments 2 --half-first-run)
 diloco_sim_scenario(operations_older_settings
   RUN ${operations} --seed 128387976 --first-run --only 0,7
   SHOWS "backup: OK" "settings_changed" "restore: OK" "serves, epoch 2" "worker_joined")
+# A joiner trains under one fragment's lease before it gets a shorter lease of the other fragment.
+diloco_sim_scenario(staggered_joiner
+  RUN ${operations} --store --seed 4032 --fragments 2 --only none
+  SHOWS "worker-00 comes in mid-round, 2 of 7 steps" "worker-00 comes in mid-round, 1 of 3 steps")
 # A rollback follows a join whose reply is lost.
 diloco_sim_scenario(operations_lost_join
   RUN ${operations} --store --seed 4002 --fragments 2 --preset streaming --only 2,6,7,12 --log

@@ -63,6 +63,23 @@ TEST_CASE("the limit allows for a fixed overlap that exceeds the lease") {
   CHECK(run.Claim(500, 50'000).tokens == 12'000);
 }
 
+TEST_CASE("steps under another fragment's lease count, up to that lease") {
+  CoreRun run(2);
+  for (const char* name : {"a", "b"}) run.Join(name);
+  const auto leased = [&](uint32_t fragment) -> uint64_t {
+    return run.state.fragments[fragment].open.value().leases.at("a").steps;
+  };
+  const uint64_t both = leased(0) + leased(1);
+  const uint32_t steps = GENERATE(10U, 100U);
+  REQUIRE(leased(1) < steps);
+  UpdateValue value = run.Value("a", uint64_t{100} * steps, 1);
+  value.steps = steps;
+  run.Do(run.Verified("a", value, 1));
+  run.Deliver("b", 0, 1);
+  REQUIRE(run.Count<RoundClosed>() == 1);
+  CHECK(run.closed().members.at(0).tokens == 100 * (steps == 10 ? 10 : both));
+}
+
 TEST_CASE("the norm screen has the same limit as the tokens") {
   ClaimRun run;
   run.policy.inner_lr = 0.5;

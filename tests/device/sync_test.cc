@@ -63,5 +63,17 @@ TEST_CASE_METHOD(SyncCase, "an update is the same whole and in pieces",
   }
 }
 
+TEST_CASE_METHOD(SyncCase, "a repeated take leaves out the later steps",
+                 "[gpu]") {
+  const auto trainer = Moved(GENERATE(false, true));
+  const bool flatten = GENERATE(false, true);
+  const std::vector<float> first =
+      Update(*trainer, {.flatten = flatten, .keep = true});
+  Must(trainer->Advance(0, RandomTheta(trainer->layout(), 4)));
+  const std::vector<float> live = LocalOf(*trainer);
+  CHECK((Update(*trainer, {.flatten = flatten, .again = true}) == first));
+  CHECK((LocalOf(*trainer) == live));
+}
+
 }  // namespace
 }  // namespace diloco::testing

@@ -29,14 +29,13 @@ diloco_sim_scenario(unwritable_update RUN --seed 510 --workers 6 --rounds 3 --fa
   --fragments 2 --preset spectral_streaming --log SHOWS "cannot open scratch/update-")
 
 set(first_run --first-run --rounds 4 --faults-per-hour 125)
-# A step that a merge overwrites must not count in the next update. Here the accepted parts keep
-# their three overlapped steps, and the refused parts lose them.
-diloco_sim_scenario(overwritten_step RUN ${first_run} --seed 163 --workers 2 --only 0,2,3,6,8,9
-  SHOWS "round_opened round 5: [^\n]* overlap 3"
-    "round_closed round 5: [^\n]* worker-01 counted in 4 of 16 parts"
-    "round 5 did not take its update: part 5 of 16 is not the one"
-    "worker-01 round 6 48 tokens\n[^\n]*round_closed round 6"
-    "update_committed worker-01 round 6 24 tokens")
+# A power cut damages parts that were offered. They are encoded again without the overlapped steps,
+# so they have the offered digests and count.
+diloco_sim_scenario(offered_part_damaged RUN ${first_run} --seed 163 --workers 2 --only 0,2,3,6,8,9
+  --log SHOWS "resuming from a checkpoint [^\n]* round=5 window_step=6"
+    "is encoded again round=5 [^\n]*update-15.part")
+set_tests_properties(sim_offered_part_damaged PROPERTIES
+  FAIL_REGULAR_EXPRESSION "is not the one that it offered")
 
 # A drained worker stays for the next round to submit its overlapped steps. A drain_timeout of 1h
 # marks the seeds in which each step must count exactly once.
@@ -59,12 +58,12 @@ diloco_sim_scenario(overlapped_straggler RUN ${first_run} --seed 14 --workers 2 
     "round 2 closed without this worker. its 4 steps are carried on"
     "submitting 4 steps of round 3, [^\n]* worker=worker-01"
     "round 3 closed: 1 of 2 updates in. missing: worker-00")
-# After a power cut an update is encoded again, with two overlapped steps beyond its lease of four.
+# After a power cut an update is encoded again, without the two steps that have overlapped it.
 diloco_sim_scenario(overlapped_encoded_again RUN ${first_run} --seed 185 --vary --only 0,1
   SHOWS "round_opened round 1: [^\n]* worker-00 4, which fit. overlap"
     "worker-00 ends at change [^\n]* power cut"
     "worker_joined worker-00\n"
-    "update_committed worker-00 round 1 48 tokens")
+    "update_committed worker-00 round 1 32 tokens")
 # A full disk carries an overlapped step beyond its lease of 13, and into a later round.
 diloco_sim_scenario(overlapped_carried RUN ${first_run} --seed 109 --workers 2 --only 0,1,4 --log
   SHOWS "worker-00 left: cannot write [^\n]*/update-0[^\n]* no space left on device"

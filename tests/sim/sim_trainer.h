@@ -72,8 +72,10 @@ class SimTrainer final : public FakeTrainer {
   }
   absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options) override {
     const StepIds& window = windows_[fragment];
-    taken_[fragment].assign(window.begin(),
-                            window.end() - hooks_.ahead(fragment));
+    if (!options.again) {
+      taken_[fragment].assign(window.begin(),
+                              window.end() - hooks_.ahead(fragment));
+    }
     return FakeTrainer::Take(fragment, options);
   }
   absl::Status Merge(uint32_t fragment, const PartReader& change,

@@ -71,7 +71,8 @@ absl::Status AnchorServer::Follow(uint32_t fragment,
         anchors_.Take(fragment, {.copy = request.at("copy"),
                                  .flatten = request.at("flatten"),
                                  .keep = request.at("keep"),
-                                 .feedback = request.at("feedback")}));
+                                 .feedback = request.at("feedback"),
+                                 .again = request.at("again")}));
     return absl::OkStatus();
   }
   if (call == "settle") {

@@ -76,7 +76,8 @@ class LeadingTrainer final : public Trainer {
                      {{"copy", options.copy},
                       {"flatten", options.flatten},
                       {"keep", options.keep},
-                      {"feedback", options.feedback}}),
+                      {"feedback", options.feedback},
+                      {"again", options.again}}),
              [&] {
                ticket = Trainer::Take(fragment, options);
                return ticket.status();

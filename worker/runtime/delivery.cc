@@ -142,6 +142,9 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
   const RunSettings& settings = s_.joined.settings;
   const bool leased_overlap = window.overlap > 0;
+  // MaySendAgain has found the file damaged, and has left the part taken.
+  const bool again =
+      s_.local.fragments[lease.fragment].state == SyncState::kTaken;
   // A flattened update would be a second copy beside the one that is kept.
   RoundMachine taken = s_.machine;
   const Trainer::TakeOptions take = {
@@ -149,7 +152,8 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
       .flatten = settings.flatten,
       .keep = taken.Taken(lease, s_.Rules()),
       .feedback = settings.error_feedback ? Trainer::Feedback::kOn
-                                          : Trainer::Feedback::kOff};
+                                          : Trainer::Feedback::kOff,
+      .again = again};
   // It overwrites the update before it, whose pages are still cached. It is
   // opened first, because only encoding releases what has been taken.
   ASSIGN_OR_RETURN(
@@ -161,6 +165,7 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   ASSIGN_OR_RETURN(const Trainer::Ticket ticket,
                    s_.trainer->Take(lease.fragment, take));
   s_.machine = taken;
+  if (again) spooled = std::exchange(copy.spooled, std::nullopt).value();
   spooled.value.bytes = PartFileBytes(
       spooled.value.codec, s_.layout.fragments[lease.fragment].elements);
   // Only a checkpoint brings an update back after a crash, so without one its
@@ -200,6 +205,11 @@ bool Outbox::MaySendAgain(const LeaseView& lease) {
   DILOCO_LOG(WARNING) << "the update on disk is damaged and is encoded again"
                       << " round=" << lease.round
                       << " worker=" << s_.options.worker << " file=" << path;
+  // The coordinator may hold a part to the digest that was offered, so the
+  // steps since its take must stay out of it.
+  if (s_.joined.settings.whole_rounds && s_.trainer->HasKept(lease.fragment) &&
+      s_.local.fragments[lease.fragment].ahead.steps > 0)
+    return false;
   copies_[lease.fragment].spooled.reset();
   s_.machine.WriteFailed(lease.fragment);
   return false;

@@ -334,6 +334,7 @@ absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
     return absl::FailedPreconditionError(absl::StrCat(
         "fragment ", fragment, " is taken already and not yet encoded"));
   }
+  if (options.again) return TakeAgain(fragment, options);
   // Ranks read in step, which a matrix or an empty share would upset.
   const auto is_empty = [](ElementRange part) { return part.count == 0; };
   options.copy |=

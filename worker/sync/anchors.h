@@ -72,6 +72,9 @@ class Anchors {
     bool flatten = false;  // See Parameters::ReadFlattened.
     bool keep = false;     // The local values are kept for kMixTaken.
     Feedback feedback = Feedback::kUnused;
+    // Repeats the last take, which must have kept its values, with a copy. The
+    // steps since then stay in the local values, and out of the update.
+    bool again = false;
   };
   struct Ticket {
     uint32_t fragment = 0;
@@ -191,6 +194,7 @@ class Anchors {
   absl::Status Check(uint32_t fragment) const;
   absl::Status Check(uint32_t fragment, size_t elements) const;
   absl::Status Check(uint32_t fragment, MergeMode mode) const;
+  absl::StatusOr<Ticket> TakeAgain(uint32_t fragment, TakeOptions options);
   // Returns a range of the anchor, which must lie in this rank's share.
   absl::Span<float> AnchorAt(uint32_t fragment, ElementRange range) const;
   // Returns the number of the frame of `change` with which the share begins.

@@ -1,9 +1,38 @@
 // Tests the steps that a worker trains in flight under `merge: slip`.
 #include "common/tensor/part_file.h"
 #include "tests/component/agent/virtual_run.h"
+#include "tests/support/fault_file_system.h"
 
 namespace diloco {
 namespace {
+
+TEST_CASE("a repeated take gives the same file, and keeps the later steps") {
+  const Fixture fixture(1);
+  const auto n = static_cast<size_t>(fixture.layout.elements);
+  FakeTrainer trainer(fixture.layout, 0.5F);
+  FaultFileSystem fs;
+  const auto digest = [&](bool again) {
+    const auto file = fs.OpenForWrite("update");
+    const auto ticket = trainer.Take(
+        0,
+        {.keep = !again, .feedback = Trainer::Feedback::kOn, .again = again});
+    REQUIRE((file.ok() && ticket.ok()));
+    return trainer.WriteUpdate(*ticket, {Codec::kInt4}, **file).value();
+  };
+  REQUIRE(trainer.Load(0, std::vector<float>(n, 1)).ok());
+  CHECK(absl::IsFailedPrecondition(trainer.Take(0, {.again = true}).status()));
+  REQUIRE(trainer.Advance(0, std::vector<float>(n, -3)).ok());
+  const Digest first = digest(false);
+  REQUIRE(trainer.Advance(0, std::vector<float>(n, -0.5F)).ok());
+  CHECK((digest(true) == first));
+  REQUIRE(
+      trainer
+          .Adopt(0, std::vector<float>(n, 8), Trainer::MergeMode::kMixTaken, 0)
+          .ok());
+  std::vector<float> local(n);
+  REQUIRE(trainer.ReadLocal(0, absl::MakeSpan(local)).ok());
+  CHECK(local == std::vector<float>(n, 8.5F));
+}
 
 TEST_CASE("a merge keeps what was trained since the take") {
   const Fixture fixture(1);

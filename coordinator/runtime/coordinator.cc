@@ -157,10 +157,16 @@ class CoordinatorImpl final : public Coordinator {
   }
   absl::StatusOr<std::string> ReadText(const std::string& session,
                                        const TextRange& range) override {
-    if (!range.name.empty()) return text_.Read("", range);
+    // A digest names a validation shard.
+    const absl::StatusOr<Digest> shard = Digest::FromHex(range.name);
+    if (!range.name.empty() && !shard.ok()) return text_.Read("", range);
     ASSIGN_OR_RETURN(const std::string worker,
                      sessions_.AskCaller(session, fencing()));
-    return text_.Read(worker, range);
+    if (!shard.ok()) return text_.Read(worker, range);
+    ASSIGN_OR_RETURN(std::string bytes,
+                     files_.ReadShard(*shard, range.offset, range.bytes));
+    board_.CountBulkBytes(0, bytes.size());
+    return bytes;
   }
   absl::StatusOr<VersionSource> DescribeVersion(
       std::optional<ModelName> name) override {

@@ -1,5 +1,7 @@
 #include "coordinator/runtime/served_files.h"
 
+#include <algorithm>
+
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/runtime/leader/store_aggregator.h"
@@ -57,6 +59,35 @@ absl::StatusOr<ServedFile> ServedFiles::Find(const Digest& digest) const {
   if (run_->store == nullptr) return FindVersionFile(digest);
   return absl::FailedPreconditionError(
       "this run keeps its model in a store; ask Store.LocateFile for it");
+}
+
+absl::StatusOr<std::string> ServedFiles::ReadShard(const Digest& digest,
+                                                   uint64_t offset,
+                                                   uint64_t bytes) const {
+  if (!inputs_.contains(digest) && FindSet(digest) == nullptr) {
+    return absl::NotFoundError(
+        absl::StrCat("no validation shard has the digest ", digest.Short()));
+  }
+  VerifiedShard& verified = *verified_;
+  std::shared_ptr<const std::string> content;
+  {
+    MutexLock lock(&verified.mu);
+    if (verified.digest == digest) content = verified.content;
+  }
+  if (content == nullptr) {
+    ASSIGN_OR_RETURN(const ServedFile file, Find(digest));
+    ASSIGN_OR_RETURN(std::string read, ReadFile(run_->options.fs, file.path));
+    if (BlockDigest(read) != digest) {
+      return absl::DataLossError(absl::StrCat(
+          "the validation shard ", file.path,
+          " has changed since the coordinator started; put it back"));
+    }
+    content = std::make_shared<const std::string>(std::move(read));
+    MutexLock lock(&verified.mu);
+    verified.digest = digest;
+    verified.content = content;
+  }
+  return content->substr(std::min<uint64_t>(offset, content->size()), bytes);
 }
 
 absl::StatusOr<LocatedFile> ServedFiles::Locate(const std::string& reader,

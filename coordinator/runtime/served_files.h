@@ -4,11 +4,13 @@
 #define COORDINATOR_RUNTIME_SERVED_FILES_H_
 
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "common/base/mutex.h"
 #include "common/bucket/slice_transfer.h"
 #include "coordinator/runtime/run_context.h"
 
@@ -29,12 +31,23 @@ class ServedFiles {
   absl::StatusOr<LocatedFile> Locate(const std::string& reader,
                                      const Digest& digest,
                                      uint32_t first) const;
+  // Returns a range of a validation shard. A worker cannot compare a range with
+  // the digest, so this method does, and returns DATA_LOSS for a changed file.
+  absl::StatusOr<std::string> ReadShard(const Digest& digest, uint64_t offset,
+                                        uint64_t bytes) const;
   const std::optional<FileRef>& eval_shard() const { return eval_shard_; }
   const std::vector<std::pair<std::string, FileRef>>& tokenizer_files() const {
     return tokenizer_files_;
   }
 
  private:
+  // Holds the shard that was read last, so that it is verified only once.
+  struct VerifiedShard {
+    Mutex mu;
+    Digest digest ABSL_GUARDED_BY(mu);
+    std::shared_ptr<const std::string> content ABSL_GUARDED_BY(mu);
+  };
+
   explicit ServedFiles(RunContext& run) : run_(&run) {}
   absl::StatusOr<ServedFile> FindVersionFile(const Digest& digest) const;
   absl::StatusOr<FileRef> Add(const std::string& path);
@@ -44,6 +57,7 @@ class ServedFiles {
   std::optional<FileRef> eval_shard_;
   std::vector<std::pair<std::string, FileRef>> tokenizer_files_;
   std::map<Digest, ServedFile> inputs_;
+  std::shared_ptr<VerifiedShard> verified_ = std::make_shared<VerifiedShard>();
 };
 
 }  // namespace diloco

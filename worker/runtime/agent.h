@@ -101,7 +101,7 @@ class Agent {
   InnerSteps steps_{s_};
   Outbox outbox_;
   Inbox inbox_{s_};
-  SliceEvaluator evaluator_{s_, inbox_};
+  SliceEvaluator evaluator_{s_};
   SiteEvaluator site_evaluator_{s_};
   Checkpointer checkpoints_{s_, steps_, outbox_};
   IdleTimer idle_{s_.options.idle_timeout};

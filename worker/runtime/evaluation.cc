@@ -12,6 +12,13 @@ namespace {
 
 // A worker that evaluates more slowly than the run advances must still train.
 constexpr int kMostProbeRepeats = 3;
+// A shard is downloaded in pages. The first one has room for any usual header.
+constexpr uint64_t kShardPageBytes = 1024;
+constexpr uint64_t kShardPagesAtOnce = 4096;
+
+uint64_t ShardPages(uint64_t bytes) {
+  return (bytes + kShardPageBytes - 1) / kShardPageBytes;
+}
 
 uint64_t NewestVersionSeen(Link& link) {
   const RunView view = link.view().value_or(RunView());
@@ -79,26 +86,73 @@ absl::StatusOr<LossSum> EvaluateSequences(AgentSession& session,
   return sum;
 }
 
-absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
-  const TokenFormat format = s_.joined.settings.eval_format;
-  const std::string wanted =
-      absl::StrCat(eval.shard_digest.ToHex(), " ", TokenFormatName(format));
-  if (!files_.contains(wanted)) {
-    const std::string name = files_.empty()
-                                 ? "eval.bin"
-                                 : absl::StrCat("eval-", files_.size(), ".bin");
-    ASSIGN_OR_RETURN(const std::string path,
-                     inbox_.Fetch(eval.shard_digest, eval.shard_bytes, name));
-    ASSIGN_OR_RETURN(TokenFile file,
-                     TokenFile::Open(s_.options.fs, path, format));
-    files_.emplace(wanted, std::move(file));
+absl::Status SliceEvaluator::Fill(const EvalView& eval, SparseShard& shard,
+                                  uint64_t first, uint64_t end) {
+  const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kDownload,
+                                0, ~0ull);
+  ASSIGN_OR_RETURN(const std::unique_ptr<WritableFile> file,
+                   s_.options.fs->OpenForWrite(shard.path));
+  if (shard.held.empty()) {
+    RETURN_IF_ERROR(file->Truncate(0));
+    RETURN_IF_ERROR(file->Truncate(eval.shard_bytes));
+    shard.held.resize(ShardPages(eval.shard_bytes));
   }
-  return &files_.at(wanted);
+  const uint64_t pages = ShardPages(std::min(end, eval.shard_bytes));
+  for (uint64_t page = first / kShardPageBytes; page < pages; ++page) {
+    if (shard.held[page]) continue;
+    uint64_t stop = page + 1;
+    while (stop < std::min(pages, page + kShardPagesAtOnce) &&
+           !shard.held[stop])
+      ++stop;
+    TextRange range = {.name = eval.shard_digest.ToHex()};
+    range.offset = page * kShardPageBytes;
+    range.bytes =
+        std::min(stop * kShardPageBytes, eval.shard_bytes) - range.offset;
+    const absl::StatusOr<std::string> bytes =
+        s_.options.port->ReadText(range, transfer.cancel());
+    // The agent tries again if the coordinator is busy, but not if a disk is
+    // full.
+    if (absl::IsResourceExhausted(bytes.status()))
+      return absl::UnavailableError(bytes.status().message());
+    RETURN_IF_ERROR(bytes.status());
+    if (bytes->size() != range.bytes)
+      return absl::DataLossError("the validation shard has ended too early");
+    RETURN_IF_ERROR(file->WriteAt(range.offset, *bytes));
+    for (uint64_t i = page; i < stop; ++i) shard.held[i] = true;
+  }
+  return absl::OkStatus();
+}
+
+absl::StatusOr<TokenFile> SliceEvaluator::FileOf(const EvalView& eval) {
+  SparseShard& shard = shards_[eval.shard_digest];
+  if (shard.path.empty()) {
+    shard.path = JoinPath(s_.options.scratch,
+                          absl::StrCat("eval-", shards_.size(), ".bin"));
+  }
+  const RunSettings& settings = s_.joined.settings;
+  const auto open_with = [&](uint64_t first,
+                             uint64_t end) -> absl::StatusOr<TokenFile> {
+    RETURN_IF_ERROR(Fill(eval, shard, first, end));
+    return TokenFile::Open(s_.options.fs, shard.path, settings.eval_format);
+  };
+  const absl::StatusOr<TokenFile> head = open_with(0, 1);
+  // The header may be longer than a page.
+  if (absl::IsInvalidArgument(head.status()))
+    return open_with(0, eval.shard_bytes);
+  RETURN_IF_ERROR(head.status());
+  const TokenLayout& layout = head->layout();
+  const auto width = static_cast<uint64_t>(layout.width);
+  const auto start_of = [&](uint64_t sequence) -> uint64_t {
+    return layout.start + sequence * settings.train.seq_len * width;
+  };
+  // The last sequence needs one more id as its last target.
+  return open_with(start_of(eval.first_window),
+                   start_of(eval.first_window + eval.windows) + width);
 }
 
 absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
-  ASSIGN_OR_RETURN(const TokenFile* const file, FileOf(eval));
-  return EvaluateSequences(s_, *file, eval);
+  ASSIGN_OR_RETURN(const TokenFile file, FileOf(eval));
+  return EvaluateSequences(s_, file, eval);
 }
 
 absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,

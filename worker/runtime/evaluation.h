@@ -4,10 +4,10 @@
 
 #include <map>
 #include <string>
+#include <vector>
 
 #include "common/data/token_file.h"
 #include "worker/runtime/session.h"
-#include "worker/runtime/versions.h"
 
 namespace diloco {
 
@@ -22,8 +22,7 @@ absl::StatusOr<LossSum> EvaluateSequences(AgentSession& session,
 
 class SliceEvaluator {
  public:
-  SliceEvaluator(AgentSession& session, const Inbox& inbox)
-      : s_(session), inbox_(inbox) {}
+  explicit SliceEvaluator(AgentSession& session) : s_(session) {}
 
   absl::Status EvaluateSlice(const RunView& view, uint64_t version,
                              uint32_t slice);
@@ -38,15 +37,23 @@ class SliceEvaluator {
   absl::Status RepeatProbe(const EvalView& slice);
 
  private:
+  // A local copy of a shard, with holes where the worker has needed nothing.
+  struct SparseShard {
+    std::string path;
+    std::vector<bool> held;  // One for each page.
+  };
+
   absl::StatusOr<ProbeReport> ProbeOn(const EvalView& slice);
   bool WasCompared(const ProbeReport& probe) const;
-  // Downloads the slice's shard, unless this process has done so before.
-  absl::StatusOr<const TokenFile*> FileOf(const EvalView& eval);
+  // Downloads what the copy lacks of the bytes from `first` to `end`.
+  absl::Status Fill(const EvalView& eval, SparseShard& shard, uint64_t first,
+                    uint64_t end);
+  // Returns the slice's shard, in which only the slice is sure to be present.
+  absl::StatusOr<TokenFile> FileOf(const EvalView& eval);
   absl::StatusOr<LossSum> EvaluateWindows(const EvalView& eval);
 
   AgentSession& s_;
-  const Inbox& inbox_;
-  std::map<std::string, TokenFile> files_;  // The key has digest and format.
+  std::map<Digest, SparseShard> shards_;
   int probe_repeats_left_ = 0;
 };
 

@@ -49,10 +49,6 @@ class Inbox {
     return copies_[fragment].fetching != nullptr;
   }
 
-  // Downloads a file into the scratch directory, and returns its path.
-  absl::StatusOr<std::string> Fetch(const Digest& digest, uint64_t bytes,
-                                    const std::string& name) const;
-
  private:
   struct Fetched {
     RemoteFile file;
@@ -73,6 +69,9 @@ class Inbox {
     std::optional<std::vector<Fetched>> fetched;
   };
 
+  // Downloads a file into the scratch directory, and returns its path.
+  absl::StatusOr<std::string> Fetch(const Digest& digest, uint64_t bytes,
+                                    const std::string& name) const;
   // Downloads the files that lead from `have` to the newest version, a few at
   // a time unless `threads` is null. `named` is the only such file, if the view
   // has named it. Any thread may call it.

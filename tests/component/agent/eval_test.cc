@@ -23,6 +23,40 @@ double RunAndEvaluate(Fixture& fixture, Worker& a, Worker& b) {
   return status.eval->loss;
 }
 
+TEST_CASE("each worker downloads only its slice of the validation shard") {
+  constexpr uint64_t kSequences = 2048;
+  Fixture fixture(2);
+  fixture.policy.eval_every = 1;
+  fixture.policy.eval_windows = kSequences;
+  fixture.eval_shard = fixture.dir.File("valid.bin");
+  std::string shard;
+  for (uint64_t i = 0; i <= kSequences * fixture.settings.train.seq_len; ++i)
+    shard += std::string("\1\0", 2);
+  REQUIRE(WriteFileAtomic(FileSystem::Posix(), fixture.eval_shard, shard).ok());
+  Worker a(fixture, 0), b(fixture, 1);
+  RunAndEvaluate(fixture, a, b);
+  const std::string copy =
+      ReadFile(FileSystem::Posix(), JoinPath(a.options.scratch, "eval-1.bin"))
+          .value_or("");
+  REQUIRE(copy.size() == shard.size());
+  const size_t needed = shard.size() / 2 + 1;
+  CHECK(copy.substr(0, needed) == shard.substr(0, needed));
+  CHECK(copy[shard.size() - 2] == 0);
+}
+
+TEST_CASE("a validation shard that was changed during the run is not used") {
+  Fixture fixture(1);
+  fixture.EvaluateEveryVersion(4);
+  fixture.StartCoordinator();
+  std::string shard = *ReadFile(FileSystem::Posix(), fixture.eval_shard);
+  shard[0] = 1;
+  REQUIRE(WriteFileAtomic(FileSystem::Posix(), fixture.eval_shard, shard).ok());
+  Worker worker(fixture, 0);
+  worker.Start();
+  worker.Join();
+  CHECK(absl::IsDataLoss(worker.status));
+}
+
 TEST_CASE("a result that is not taken at once is sent again, not computed") {
   Fixture calm(2);
   calm.EvaluateEveryVersion(4);

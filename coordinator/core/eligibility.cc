@@ -210,7 +210,25 @@ Eligibility WhoIsEligible(const RoundContext& round) {
 }
 
 size_t WorkersToOpen(const RoundContext& round) {
-  return round.state.started ? 1 : std::max(1U, round.policy.wait_for);
+  if (round.state.started) return 1;
+  // Sites that start together finish timing their steps at nearly the same
+  // moment. The first would otherwise get the whole round and its evaluation,
+  // so it idles for up to this many steps.
+  constexpr double kMostIdleSteps = 2;
+  const auto may_idle = [&round](const std::string& name) {
+    const auto found = round.soft.workers.find(name);
+    return found != round.soft.workers.end() &&
+           round.now - found->second.stall.moved_at <
+               absl::Seconds(kMostIdleSteps * found->second.step_seconds);
+  };
+  const size_t needed = std::max(1U, round.policy.wait_for);
+  const Eligibility all = WhoIsEligible(round);
+  if (all.workers.size() < needed ||
+      !std::ranges::all_of(all.workers, may_idle))
+    return needed;
+  return all.workers.size() + static_cast<size_t>(std::ranges::count(
+                                  all.skipped, Eligibility::Cause::kUnprobed,
+                                  &Eligibility::Skip::cause));
 }
 
 Hold WhatHoldsRound(const RoundContext& round) {

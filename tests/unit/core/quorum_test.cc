@@ -251,6 +251,24 @@ TEST_CASE("steps by speed: a cold start is waited for until its probe") {
   CHECK(run.open_round().leases.count("c") == 0);
 }
 
+TEST_CASE("steps by speed: the first round waits two steps for a late probe") {
+  const bool in_time = GENERATE(true, false);
+  CoreRun run;
+  run.policy.steps_by_speed = true;
+  run.policy.join_probe = true;
+  run.policy.wait_for = 1;
+  run.Join("a", "", false, /*fresh=*/true);
+  run.Join("b", "", false, /*fresh=*/true);
+  run.Do(BeatEvent{"a", 1});
+  run.Pass(absl::Seconds(1), {"a", "b"});
+  REQUIRE_FALSE(run.open());
+  if (in_time) run.Do(BeatEvent{"b", 1});
+  run.Pass(absl::Seconds(2), {"a", "b"});
+  REQUIRE(run.open());
+  CHECK(run.open_round().leases.contains("b") == in_time);
+  CHECK(run.open_round().late.empty());
+}
+
 TEST_CASE("steps by speed: all finish together, and the run ends in time") {
   CoreRun run;
   run.policy.steps_by_speed = true;

@@ -108,6 +108,7 @@ struct Fixture {
       }
       return absl::OkStatus();
     };
+    if (initial_theta) options.initial_theta = initial_theta;
     options.metrics = &metrics;
     options.clock = clock;
     options.eval_shard = eval_shard;
@@ -233,7 +234,8 @@ struct Fixture {
   Layout layout;
   Policy policy;
   Clock* clock = Clock::Real();  // The coordinator's.
-  std::string eval_shard;        // Empty: no evaluations.
+  decltype(CoordinatorOptions::initial_theta) initial_theta;  // Optional.
+  std::string eval_shard;  // Empty: no evaluations.
   MetricsRegistry metrics;
   CoordinatorSlot slot;
 };

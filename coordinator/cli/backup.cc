@@ -31,10 +31,9 @@ absl::StatusOr<RunCopy> BackUpSource(const RunSource& source,
           ? !Env(kRecoveryKeyVariable).empty()
           : !fs->Exists(JoinPath(source.dir(), kBackupMark))) {
     const KeepOwner owner(source.dir());
-    if (const absl::Status keys = EncryptKeys(source.dir()); !keys.ok()) {
-      DILOCO_LOG(WARNING) << "cannot encrypt the run's keys: "
-                          << keys.message();
-    }
+    RETURN_IF_ERROR(WithContext(EncryptKeys(source.dir()),
+                                "cannot encrypt the run's keys, without which "
+                                "a restore needs a new CA"));
   }
   const CopyProgress progress;
   if (source.store() == nullptr)

@@ -267,6 +267,13 @@ class Security(unittest.TestCase):
             for name in names:
                 cluster.login(cluster.invite(name, "--role", "viewer"), name)
             cluster.ctl("revoke", "gone")
+            # A backup fails if it cannot encrypt a key.
+            Path(state, "security/ca.key.enc").unlink()
+            command = [harness.CTL, "backup", state, "--out", backup]
+            refused = harness.run(command, env=os.environ | {"DILOCO_RECOVERY_KEY": "short"})
+            self.assertNotEqual(refused.returncode, 0)
+            self.assertRegex(refused.stderr, "cannot encrypt .* 64 hexadecimal digits")
+            self.assertFalse(Path(backup).exists())
             self.assertIn("recovery.key", cluster.ctl("backup", state, "--out", backup).stdout)
             cluster.ctl("revoke", "later")
             cluster.coordinator.kill()

@@ -174,27 +174,15 @@ absl::StatusOr<uint64_t> StepTokensOfFork(ForkRequest request,
   return batch * config.join.workers();
 }
 
-// The sites must not begin to validate on text that the trunk has trained on.
-absl::Status InheritSiteValidation(const std::string& trunk,
-                                   const RunConfig& fork) {
+// Copies a file of the trunk's `inputs` to the fork's, if the trunk has it.
+absl::Status InheritInputFile(const std::string& trunk, const RunConfig& fork,
+                              const std::string& name) {
   FileSystem* const fs = FileSystem::Posix();
-  const std::string path = JoinPath(RunInputsDir(trunk), kSiteValidationName);
+  const std::string path = JoinPath(RunInputsDir(trunk), name);
   if (!fs->Exists(path)) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::string content, ReadFile(fs, path));
-  return WriteFileAtomic(
-      fs, JoinPath(RunInputsDir(fork.state.dir), kSiteValidationName), content);
-}
-
-// The checkpoint from which the trunk recorded its layout may be gone.
-absl::Status InheritLayoutRecord(const std::string& trunk,
-                                 const RunConfig& fork) {
-  FileSystem* const fs = FileSystem::Posix();
-  const std::string path = JoinPath(RunInputsDir(trunk), kCheckpointLayoutFile);
-  if (!fs->Exists(path)) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const std::string record, ReadFile(fs, path));
-  return WriteFileAtomic(
-      fs, JoinPath(RunInputsDir(fork.state.dir), kCheckpointLayoutFile),
-      record);
+  return WriteFileAtomic(fs, JoinPath(RunInputsDir(fork.state.dir), name),
+                         content);
 }
 
 absl::Status InheritContext(const std::string& trunk, const RunConfig& fork) {
@@ -219,9 +207,12 @@ absl::Status WriteInputs(const ForkRequest& request, RunConfig fork,
       fs->Exists(JoinPath(request.trunk_dir, kTextDefaultsMark)))
     RETURN_IF_ERROR(MarkTextDefaults(fs, dir));
   RETURN_IF_ERROR(SaveRunInputs(fs, fork));
-  RETURN_IF_ERROR(InheritLayoutRecord(request.trunk_dir, fork));
+  // The checkpoint from which the trunk recorded its layout may be gone.
+  RETURN_IF_ERROR(
+      InheritInputFile(request.trunk_dir, fork, kCheckpointLayoutFile));
   RETURN_IF_ERROR(InheritContext(request.trunk_dir, fork));
-  return InheritSiteValidation(request.trunk_dir, fork);
+  // The sites must not begin to validate on text that the trunk has trained on.
+  return InheritInputFile(request.trunk_dir, fork, kSiteValidationName);
 }
 
 absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {

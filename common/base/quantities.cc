@@ -34,6 +34,7 @@ std::string FormatBytes(double bytes) {
 }
 
 std::string FormatSeconds(double seconds) {
+  if (std::abs(seconds) < 0.05) return "0.0 s";  // Zero has no sign.
   if (seconds < 9.95) return absl::StrFormat("%.1f s", seconds);
   const int64_t whole = std::llround(seconds);
   if (whole < 100) return absl::StrFormat("%d s", whole);

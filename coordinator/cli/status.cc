@@ -15,6 +15,7 @@
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/protocol/progress_report.h"
 #include "coordinator/cli/client.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
@@ -224,6 +225,24 @@ std::string TimeLeftText(const v1::StatusResponse& status) {
                       " at the recent rate\n");
 }
 
+// Names the worker whose busiest expert has the highest load, if any has one.
+std::string ExpertLoadText(const v1::StatusResponse& status) {
+  std::string text;
+  double max_load = 0;
+  for (const v1::WorkerStatus& worker : status.workers()) {
+    if (worker.membership() != "active") continue;
+    for (const auto& metric : worker.progress().metrics()) {
+      if (metric.name() == kExpertLoadMetric && metric.value() > max_load) {
+        max_load = metric.value();
+        text = absl::StrFormat(
+            "  experts   the busiest gets %.2f times an even share, at %s\n",
+            max_load, Printable(worker.name()));
+      }
+    }
+  }
+  return text;
+}
+
 std::string StatusText(const v1::StatusResponse& status, bool details) {
   std::string text = absl::StrCat("run ", Printable(status.run()), ": ",
                                   FormatPhase(status.phase()));
@@ -278,6 +297,7 @@ std::string StatusText(const v1::StatusResponse& status, bool details) {
   if (status.has_eval() && status.eval().tokens() > 0) {
     absl::StrAppend(&text, EvalText(status));
   }
+  text += ExpertLoadText(status);
   for (const std::string& note : status.idle_guards()) {
     if (details) absl::StrAppend(&text, "  guard     ", Printable(note), "\n");
   }

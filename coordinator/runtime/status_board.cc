@@ -67,7 +67,9 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
   out.tokens_folded = worker.tokens_folded;
   if (worker.validation.has_value()) out.validation = worker.validation->losses;
   if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
-    out.since_heard = now - it->second.last_heard.value_or(started_at);
+    // A heartbeat may have arrived since the caller read the clock.
+    out.since_heard = std::max(now - it->second.last_heard.value_or(started_at),
+                               absl::ZeroDuration());
     out.upload_seconds = it->second.upload_seconds;
   }
   for (const FragmentState& fragment : state.fragments) {

@@ -131,6 +131,15 @@ class Loops(unittest.TestCase):
         self.assertEqual(self.worker.position, (2 * INTERVAL - 1) * TOKENS)
         self.assertEqual(self.cluster.status()["workers"][0]["progress"]["loss"], 1.5)
 
+    def test_status_shows_the_experts_load(self):
+        with self.worker:
+            self.assertNotIn("experts", self.cluster.must("status"))
+            for batch in itertools.islice(data(0), 2):
+                self.worker.log(expert_load=2.5)
+                step(self.model, self.optimizer, batch)
+            line = "the busiest gets 2.50 times an even share"
+            self.cluster.wait(lambda: line in self.cluster.must("status"), "the load")
+
     def test_a_step_that_calls_its_base_class_counts_once(self):
         class Derived(torch.optim.AdamW):
             def step(self):

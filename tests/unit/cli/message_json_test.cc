@@ -66,6 +66,7 @@ TEST_CASE("numbers are short and keep three digits") {
   CHECK(FormatBytes(0) == "0 B");
   CHECK(FormatBytes(2100000) == "2.10 MB");
   CHECK(FormatSeconds(0.44) == "0.4 s");
+  CHECK(FormatSeconds(-0.001) == "0.0 s");
   CHECK(FormatSeconds(192) == "3m12s");
   CHECK(FormatSeconds(7500) == "2h05m");
   CHECK(FormatWallTime(1) == "1970-01-01T00:00:00.001Z");

@@ -179,6 +179,17 @@ class Trial(Case):
         check(*self.site(*written))
         self.on_two_shards(written, check)
 
+    def test_a_weight_that_the_run_raises_is_named(self) -> None:
+        for stated, flags, wanted in (
+            (0.0, (), "coef of 0 .* uses 0.001. .* set router_aux_loss_coef .* above 0[.]"),
+            (1e-9, (), ""),
+            (1e-9, ("--from-scratch",), "coef of 1e-09 .* above 0.0"),
+        ):
+            self.pretrained(BY_LOSS | {"router_aux_loss_coef": stated})
+            _, printed = self.init(*flags)
+            self.assertRegex(printed, wanted or "balances the experts")
+            self.assertEqual("router_aux_loss_coef" in printed, bool(wanted))
+
     def test_a_router_without_scores_is_named(self) -> None:
         self.enterContext(mock.patch.object(find_routers, "read_choice", side_effect=IndexError))
         self.pretrained(BY_BIAS)

@@ -4,6 +4,7 @@ trial.py calls `find_routers` once for a run. A module's place makes it a candid
 returns for some tokens confirms it, so no family is named here.
 """
 
+import math
 from collections.abc import Iterator
 from typing import Any
 
@@ -21,6 +22,7 @@ _NEW_BIAS_RATE = 1e-3
 _PRETRAINED_BIAS_RATE = 1e-4
 _MIN_NEW_LOSS_WEIGHT = 0.01
 _PRETRAINED_LOSS_FACTOR = 0.001  # This is the default of transformers.
+_LOSS_KEYS = ("router_aux_loss_coef", "aux_loss_coef")
 _DECISIVE_BIAS = 1e4
 
 
@@ -79,12 +81,34 @@ def find_routers(model: Any, idle: set[str], is_new: bool) -> dict[str, Router]:
 
 def _loss_weight(model: Any, router: Router, layers: int, is_new: bool) -> float:
     # transformers averages over the layers, and its loss grows with a token's experts.
-    scale, stated = router["chosen"] / layers, router_loss_factor(model)
+    scale = router["chosen"] / layers
     if router["bias"]:
-        return stated * scale
+        return router_loss_factor(model) * scale
+    stated = _stated_loss(model)[1] or 0
     if is_new:
         return max(stated * scale, _MIN_NEW_LOSS_WEIGHT)
     return (stated or _PRETRAINED_LOSS_FACTOR) * scale
+
+
+def _stated_loss(model: Any) -> tuple[str, float | None]:
+    """Returns the configuration's key for the weight of the auxiliary loss, and its value."""
+    values = {key: getattr(model.config, key, None) for key in _LOSS_KEYS}
+    key = max(values, key=lambda each: -1 if values[each] is None else values[each] or 0)
+    return key, values[key]
+
+
+def overridden_loss(model: Any, routers: dict[str, Router], is_new: bool) -> str:
+    """Says so if the run raises the weight that the configuration states, or returns ""."""
+    key, stated = _stated_loss(model)
+    by_loss = [each for each in routers.values() if each["loss_weight"] and not each["bias"]]
+    used = max((each["loss_weight"] * len(routers) / each["chosen"] for each in by_loss), default=0)
+    if stated is None or used <= stated or math.isclose(used, stated):
+        return ""
+    return (
+        f"The model's {key} of {stated:g} would not balance its experts, so the run uses "
+        f"{used:.3g}. To choose the weight yourself, set {key} in config.json to a value above "
+        f"{used if is_new else 0:.3g}."
+    )
 
 
 def _tables(router: nn.Module) -> list[torch.Tensor]:

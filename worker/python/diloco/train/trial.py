@@ -20,7 +20,7 @@ from .._export.pretrained import _MOST_FROZEN_BYTES
 from .._model.tensors import listed_names
 from . import measure
 from .architecture import Router, UsageError, build, set_roles
-from .find_routers import candidates, fill_tables, find_routers
+from .find_routers import candidates, fill_tables, find_routers, overridden_loss
 
 # Some parts, such as those that compress the context, act only on longer sequences.
 _TRIAL_LENGTHS = (64, 512)
@@ -62,6 +62,8 @@ def examine(model: Any, is_new: bool, runs_code: bool) -> tuple[dict[str, Router
         print(f"The run freezes {_parts(frozen)}, which no gradient reaches.", file=sys.stderr)
     if routers:
         print(_balancing(routers), file=sys.stderr)
+    if note := overridden_loss(model, routers, is_new):
+        print(note, file=sys.stderr)
     return routers, frozen
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import json
+import re
 import tempfile
 import unittest
 from pathlib import Path
@@ -21,6 +22,7 @@ from diloco._export import cuts
 from diloco.train import initial
 
 Tensors = dict[str, torch.Tensor]
+REVERT = "transformers.core_model_loading.revert_weight_conversion"
 TOKENS = {"pad_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
 MIXTURE = LLAMA | TOKENS | {"num_experts_per_tok": 2, "moe_intermediate_size": 16}
 ROUTED = MIXTURE | {
@@ -45,6 +47,7 @@ FAMILIES: dict[str, dict[str, Any]] = {
     "deepseek_v4": HASHED | TOKENS | {"index_n_heads": 2, "index_head_dim": 16},
     "glm_moe_dsa": INDEXED | TOKENS,
     "inkling2_text": shape_of("inkling2_text") | {"unpadded_vocab_size": 250},
+    "inkling2_loop_text": shape_of("inkling2_loop_text") | {"unpadded_vocab_size": 250},
     "gpt2": SHAPES["gpt2"] | TOKENS,
     "gpt_neox": LLAMA,
     "gemma3": {
@@ -87,6 +90,7 @@ class Cuts(unittest.TestCase):
                 "interleaved": torch.stack([a, b], 2).flatten(1, 2),
                 "swapped": torch.cat(a.chunk(2, 1)[::-1], 1),
                 "rotary": b.view(3, 2, 2, 3, 5).transpose(2, 3).reshape(36, 5),
+                "listed": a[:, [0, 3, -1]].flatten(0, 1),
                 "scalar": b[2, 3, 4],
                 "padded": torch.cat([a, a.new_zeros(2, 12, 5)]),
             }
@@ -158,6 +162,21 @@ class Exports(Case):
         found, wanted = ({k: (v.shape, v.dtype) for k, v in t.items()} for t in (exported, stored))
         self.assertEqual(found, wanted)
 
+    def test_a_layout_that_cannot_be_recorded_is_refused(self) -> None:
+        def doubled(_model: Any, tensors: Tensors) -> Tensors:
+            return {name: 2 * tensor for name, tensor in tensors.items()}
+
+        source, _ = self.save("mixtral")
+        model, out = new_model("mixtral"), self.home / "initial.safetensors"
+        model.save_pretrained(self.home / "plain", save_original_format=False)
+        self.enterContext(mock.patch(REVERT, doubled))
+        for flags, advice in (([], "save_original_format"), (["--from-scratch"], "your own loop")):
+            with self.assertRaisesRegex(AssertionError, f"computes new values.*{advice}"):
+                self.export(source, *flags)
+        self.assert_returns(self.home / "plain", model.state_dict())
+        with self.assertLogs("diloco", "WARNING"):
+            diloco.save_initial(model, out)
+
 
 class Families(Case):
     def test_each_family_returns_as_it_came(self) -> None:
@@ -200,6 +219,17 @@ class Families(Case):
             stored[f"{name}_scales"] = torch.full((experts, rows, 1), 126, dtype=torch.uint8)
             plain[name][:, 0::2], plain[name][:, 1::2] = 0.5, 1
         self.assert_dequantises(source, stored, {"quant_method": "mxfp4"}, plain)
+
+    def test_experts_that_a_family_dequantises_by_itself(self) -> None:
+        source, plain = self.save("inkling2_loop_text")
+        stored = dict(plain)
+        for name in [name for name in plain if re.search(r"\.experts\.w\d+_weight$", name)]:
+            stored[name] = (plain[name] * 4).to(torch.float8_e4m3fn)
+            stored[f"{name}_scale"] = torch.full_like(plain[name][..., ::32], 125).byte()
+            plain[name] = stored[name].bfloat16() / 4
+        self.assertGreater(len(stored), len(plain))
+        save_file(stored, source / "model.safetensors", {"format": "pt"})
+        torch.testing.assert_close(self.export(source)[1], plain, rtol=0, atol=0)
 
     def assert_dequantises(
         self, source: Path, stored: Tensors, settings: dict[str, Any], plain: Tensors

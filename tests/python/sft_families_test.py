@@ -85,11 +85,19 @@ class Families(Case):
             "experts", " ".join(load_file("a/trainer_output/adapter_model.safetensors"))
         )
 
-    def test_an_export_of_the_whole_model_is_its_checkpoint(self) -> None:
+    def test_an_export_and_a_sites_model_have_the_checkpoints_tensors(self) -> None:
         path = Path(tiny("base", "glm4_moe"), "model.safetensors")
         stored = {name: tensor.bfloat16() for name, tensor in load_file(path).items()}
         stored["model.layers.1.mlp.gate.e_score_correction_bias"] = torch.linspace(6.98, 7.02, 4)
         stored["model.layers.2.eh_proj.weight"] = torch.randn(32, 64).bfloat16()
         save_file(stored, path, {"format": "pt"})
-        start_run(self.home, f"--model_name_or_path base {STEPS}")
-        torch.testing.assert_close(self.home.export("--dtype", "bf16"), stored, rtol=0, atol=0)
+        run, flags = self.home, f"--model_name_or_path {path.parent.resolve()} {STEPS}"
+        token = start_run(run, f"{flags} --sites 1")
+        torch.testing.assert_close(run.export("--dtype", "bf16"), stored, rtol=0, atol=0)
+        os.mkdir("a")
+        sft_support.write_rows("a/chats.jsonl", [chat("q", "a")] * 8)
+        run.fork(sft_support.command, run, "a", f"{flags} --dataset_name chats.jsonl", token)
+        run.join_forks()
+        own, name = load_file("a/trainer_output/model.safetensors"), "model.layers.2.eh_proj.weight"
+        self.assertEqual(own.keys(), stored.keys())
+        self.assertTrue(own[name].equal(stored[name]))

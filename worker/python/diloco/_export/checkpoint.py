@@ -16,15 +16,16 @@ from typing import Any
 import torch
 from safetensors import safe_open
 
-from .._base.log import logger
+from .._base.errors import DilocoError
 from .._model.tensors import identity, listed_names
-from .cuts import Cut, assemble, scatter, sources_of, with_sources, without_padding
+from .cuts import Cut, NotACutError, assemble, scatter, sources_of, with_sources, without_padding
 from .layout import BOTH_16_BITS, Layout, plain_cuts, saved_cuts
 
 DEQUANTISED = ("mxfp4", "fp8", "mxfp8")  # transformers can dequantise these methods.
 _16_BITS = (torch.bfloat16, torch.float16)
 _WEIGHT_FILES = ("model.safetensors", "pytorch_model.bin")
 _SCALES = ("weight_scale_inv", "scale", "qscale_weight")
+_EXPERT_PARTS = ("", "_scale", "_amax", "_outer_scale_denominator")
 _ACTIVATION_SCALE = re.compile(r"\.(activation_scale|input_scale|qscale_act)$")
 
 
@@ -39,15 +40,15 @@ def weight_files(directory: Path) -> list[Path]:
     return []
 
 
-def layout_of_pretrained(model: Any, revision: str | None) -> Layout | None:
-    """Returns the layout of the directory or cached repository that `model` was loaded from."""
+def checkpoint_of(model: Any, revision: str | None) -> "Checkpoint | None":
+    """Opens the directory or cached repository that `model` was loaded from."""
     from transformers.utils.hub import cached_file
 
     config = cached_file(
         model.name_or_path, "config.json", revision=revision, local_files_only=True
     )
     directory = Path(config or "").parent
-    return Checkpoint(directory).layout(model) if weight_files(directory) else None
+    return Checkpoint(directory) if weight_files(directory) else None
 
 
 class Checkpoint:
@@ -67,12 +68,18 @@ class Checkpoint:
         self._packed: set[str] = set()  # Only the loaded model has the values of these.
         self._separate_scales()
 
+    def __contains__(self, name: str) -> bool:
+        return name in self._stored
+
     def layout(self, loaded: Any, names: Mapping[str, str] | None = None) -> Layout:
         """Returns the layout in which an export of `loaded` equals this checkpoint.
 
         Args:
             names: The run's name for each tensor of `loaded` that the run has. By default it has
                 them all, under the same names.
+
+        Raises:
+            DilocoError: No copy of the model's values gives the checkpoint's tensors.
         """
         state = {k: v for k, v in loaded.state_dict().items() if isinstance(v, torch.Tensor)}
         # As the run does, this lists a tied tensor under its first name.
@@ -82,8 +89,12 @@ class Checkpoint:
         shapes = {name: tuple(state[name].shape) for name in firsts.values()}
         ties = {n: first for n in state if (first := firsts[identity(state[n])]) != n}
         names = dict(zip(state, state, strict=True)) if names is None else names
-        differing: list[str] = []
-        for cuts in (saved_cuts(loaded, shapes), plain_cuts(shapes)):
+        reasons, candidates = [], [plain_cuts(shapes)]
+        try:
+            candidates.insert(0, saved_cuts(loaded, shapes))
+        except NotACutError as reason:
+            reasons.append(str(reason))
+        for cuts in candidates:
             found, wrong = self._match(cuts, ties, loaded, state)
             wrong += [name for name, cut in found.items() if _is_shared(cut, names)]
             if not wrong:
@@ -91,14 +102,16 @@ class Checkpoint:
                 wrong = sorted(layout.untrained.keys() & names.values())
             if not wrong:
                 return layout
-            differing = differing or wrong
-        logger.warning(
-            "exports will have the tensors that the model has in memory, and no others, because "
-            "those do not reproduce %s of %s",
-            listed_names(differing),
-            self._directory,
+            reasons.append(f"the loaded model does not reproduce {listed_names(wrong)}")
+        raise DilocoError(
+            f"exports cannot have the tensors of {self._directory}, because {reasons[0]}. Load it "
+            "with transformers, call save_pretrained(DIR, save_original_format=False), and start "
+            "from DIR"
         )
-        return Layout()
+
+    def untrained(self, name: str) -> torch.Tensor:
+        """Returns a tensor that transformers does not load, as exports have it."""
+        return self._read(name).bfloat16() if name in self._scales else self._read(name)
 
     def restore_precision(self, model: Any, layout: Layout, dtypes: dict[str, torch.dtype]) -> None:
         """Undoes the rounding of tensors that `from_pretrained` has cast to their `dtypes`."""
@@ -124,6 +137,11 @@ class Checkpoint:
             if stem != name and f"{stem}_scales" in stored:
                 self._packed.add(stem)
                 del stored[name], stored[f"{stem}_scales"]
+                continue
+            if name.endswith("_weight") and f"{name}_scale" in stored:  # Inkling's experts.
+                self._packed.add(name)
+                for ending in _EXPERT_PARTS:
+                    stored.pop(name + ending, None)
                 continue
             scales = [f"{name}_scale_inv"]
             if name.endswith(".weight"):
@@ -213,9 +231,7 @@ class Checkpoint:
     ) -> Callable[[], torch.Tensor]:
         if cut and name in self._packed:
             return functools.partial(assemble, cut, state)
-        if name in self._scales:
-            return lambda: self._read(name).bfloat16()
-        return functools.partial(self._read, name)
+        return functools.partial(self.untrained, name)
 
 
 def _is_shared(cut: Cut, names: Mapping[str, str]) -> bool:

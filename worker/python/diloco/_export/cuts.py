@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NotRequired, TypedDict
 
 import torch
+from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 
 Shape = tuple[int, ...]
@@ -42,7 +43,7 @@ def trace_cuts(convert: Callable[[Tensors], Tensors], shapes: dict[str, Shape]) 
     """Returns the cut of each tensor that `convert` makes of tensors with these shapes."""
     given = {name: torch.empty(shape, device="meta") for name, shape in shapes.items()}
     names = {id(tensor): name for name, tensor in given.items()}
-    with _Tracer(list(given.values())) as tracer:
+    with _Tracer(list(given.values())) as tracer, _ListsAsSlices():
         results = convert(dict(given))
     sources = list(given)
     cuts: dict[str, Cut] = {}
@@ -98,6 +99,21 @@ def scatter(cut: Cut, values: torch.Tensor, name: str, source: torch.Tensor) -> 
 
 def _window(tensor: torch.Tensor, sizes: list[int], walk: list[int]) -> torch.Tensor:
     return tensor.as_strided(sizes, walk[1:], tensor.storage_offset() + walk[0])
+
+
+class _ListsAsSlices(TorchFunctionMode):
+    """Turns `tensor[:, [0, 3]]` into a join of slices, since the meta device drops the list."""
+
+    def __torch_function__(
+        self, function: Any, _types: Any, arguments: Any = (), named: Any = None
+    ) -> Any:
+        if function is torch.Tensor.__getitem__:
+            tensor, index = arguments
+            *before, last = index if index and isinstance(index, tuple) else [index]
+            is_numbers = isinstance(last, list) and all(type(each) is int for each in last)
+            if is_numbers and all(isinstance(each, slice) for each in before):
+                return torch.stack([tensor[(*before, each)] for each in last], len(before))
+        return function(*arguments, **named or {})
 
 
 class _Tracer(TorchDispatchMode):

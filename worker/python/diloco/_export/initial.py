@@ -43,7 +43,7 @@ from .._model.tensors import (
 )
 from .constants import CONSTANTS_FILE, constants_file, load_constants
 from .cuts import Shape
-from .layout import LAYOUT_FILE, Layout, Readers, layout_record, run_tensors
+from .layout import LAYOUT_FILE, Layout, Readers, layout_record, run_tensors, saved_layout
 from .model_settings import chat_settings, model_settings, setting_checksums
 from .pretrained import pretrained_files, pretrained_model
 from .safetensors import Entry, write_safetensors
@@ -71,7 +71,7 @@ def save_initial(
             directory or cached repository that the model was loaded from.
         exclude, shards: As for Worker.
     """
-    write_initial(model, Path(path), {}, tokenizer, exclude, shards)
+    write_initial(model, Path(path), {}, tokenizer, exclude, shards, needs_layout=False)
 
 
 def write_initial(
@@ -82,10 +82,12 @@ def write_initial(
     exclude: Exclude = (),
     shards: Shards | None = None,
     layout: Layout | None = None,
+    needs_layout: bool = True,
 ) -> None:
     """Does the work of `save_initial`, and adds the text files in `attached`.
 
-    Without a `layout`, a transformers model's exports get that of its `save_pretrained`.
+    Without a `layout`, a transformers model's exports get that of its `save_pretrained`. If that
+    cannot be recorded, `needs_layout` chooses between a refusal and a warning.
     """
     if target.suffix != ".safetensors":
         raise ValueError(f"{target}: the name must end in .safetensors")
@@ -111,11 +113,13 @@ def write_initial(
             entries[name] = Entry(torch.uint8, (len(data),), iter([chunk]))
         untrained: Readers = {}
         if "config.json" in files and ranks.leads:
+            pretrained = pretrained_model(selected.selection)
+            shapes = _exported_shapes(selected, slots, data)
             record, untrained = layout_record(
-                pretrained_model(selected.selection),
-                _exported_shapes(selected, slots, data),
+                pretrained,
+                shapes,
                 {slot.name for slot in selected.selection.synced if slot.kind == "buffer"},
-                layout,
+                layout or saved_layout(pretrained, shapes, needs_layout),
             )
             if record:
                 metadata[f"diloco.file.{LAYOUT_FILE}"] = record

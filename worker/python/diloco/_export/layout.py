@@ -39,7 +39,8 @@ class Layout:
 def saved_cuts(model: Any, shapes: dict[str, Shape]) -> dict[str, Cut]:
     """Returns the tensors that the model's `save_pretrained` would make of these.
 
-    transformers also loads the names that it uses in memory, so those serve if that fails.
+    Raises:
+        NotACutError: transformers cannot save the model, or does more than copy its values.
     """
     try:
         from transformers.core_model_loading import revert_weight_conversion
@@ -47,9 +48,20 @@ def saved_cuts(model: Any, shapes: dict[str, Shape]) -> dict[str, Cut]:
         return plain_cuts(shapes)
     try:
         return trace_cuts(lambda tensors: revert_weight_conversion(model, tensors), shapes)
-    except (NotACutError, RuntimeError, ValueError, LookupError) as reason:
-        logger.warning("exports will have the tensors that the model has in memory: %s", reason)
-        return plain_cuts(shapes)
+    except (RuntimeError, ValueError, LookupError) as reason:
+        raise NotACutError(f"transformers cannot save the model: {reason}") from reason
+
+
+def saved_layout(model: Any, shapes: dict[str, Shape], is_required: bool) -> Layout:
+    """Returns the layout of `save_pretrained`, or else the model's own unless that is required."""
+    try:
+        return Layout(saved_cuts(model, shapes))
+    except NotACutError as reason:
+        problem = f"exports cannot have the tensors of this family's checkpoints, because {reason}"
+    if is_required:
+        raise DilocoError(f"{problem}; train it with your own loop (docs/python.md)")
+    logger.warning("%s. They will have those in memory, which transformers loads too", problem)
+    return Layout()
 
 
 def plain_cuts(shapes: dict[str, Shape]) -> dict[str, Cut]:
@@ -57,14 +69,13 @@ def plain_cuts(shapes: dict[str, Shape]) -> dict[str, Cut]:
 
 
 def layout_record(
-    model: Any, shapes: dict[str, Shape], buffers: set[str], layout: Layout | None
+    model: Any, shapes: dict[str, Shape], buffers: set[str], layout: Layout
 ) -> tuple[str, Readers]:
     """Returns the record's text, and the tensors that exports need besides those of the run.
 
     The text is empty if an export has the run's tensors as they are. `shapes` has those tensors,
     and `buffers` names the ones that are no parameters.
     """
-    layout = layout or Layout(saved_cuts(model, shapes))
     reads = Counter(name for cut in layout.cuts.values() for name in sources_of(cut))
     untrained = dict(layout.untrained)
     # The run leaves out some tensors of the model, such as a buffer with an infinity.

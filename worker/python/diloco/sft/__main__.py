@@ -24,7 +24,7 @@ from .. import DilocoError, TemporaryDilocoError
 from .._base.driver import old_driver_error
 from .._base.watchdog import notify
 from .._coordinator.run_file import run_file_text
-from .._export.checkpoint import layout_of_pretrained
+from .._export.checkpoint import checkpoint_of
 from .._export.initial import write_initial
 from .._export.pretrained import end_tokens
 
@@ -200,8 +200,10 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     trainer = _trainer(trl.SFTTrainer, args, model, rows)
     plan = Plan(command=command, steps=steps, epoch_steps=0 if run.equal_sites else epoch_steps)
     plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0, fits_adapter=True)
+    checkpoint = None if model.use_peft else checkpoint_of(trainer.model, model.model_revision)
+    layout = checkpoint.layout(trainer.model) if checkpoint else None
+    plan["untrained"] = list(layout.untrained) if layout else []
     attached = {PLAN_FILE: json.dumps(plan)}
-    layout = None if model.use_peft else layout_of_pretrained(trainer.model, model.model_revision)
     tokenizer = trainer.processing_class
     write_initial(trainer.model, Path(_INITIAL_FILE), attached, tokenizer, layout=layout)
     print(f"Each site {trained_parts(trainer.model)}.")

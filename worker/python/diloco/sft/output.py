@@ -11,8 +11,12 @@ import re
 from pathlib import Path
 from typing import Any
 
+from transformers import modeling_utils
+
+from .._adapters.frameworks import replaced
 from .._base.errors import DilocoError
 from .._base.log import logger
+from .._export.checkpoint import checkpoint_of
 from .._export.pretrained import PROCESSOR_FILES, TOKENIZER_FILES
 from .files import listed
 
@@ -43,10 +47,36 @@ def save_model(trainer: Any) -> None:
             with contextlib.suppress(OSError):  # Not every file system has locks.
                 fcntl.flock(lock, fcntl.LOCK_EX)
         if trainer.args.should_save:
+            if untrained := _untrained_tensors(trainer):  # They may lie in this very directory.
+                stack.enter_context(_also_saving(untrained))
             _set_aside(directory)
             # PEFT does not save the end tokens.
             trainer.model.generation_config.to_json_file(directory / "generation_config.json")
         trainer.save_model()
+
+
+def _untrained_tensors(trainer: Any) -> dict[str, Any]:
+    """Reads the tensors that the run's plan lists from this site's copy of the checkpoint."""
+    if not (names := getattr(trainer, "untrained", [])):
+        return {}
+    checkpoint = checkpoint_of(trainer.model, trainer.args.model_init_kwargs["revision"])
+    found = {
+        name: checkpoint.untrained(name) for name in names if checkpoint and name in checkpoint
+    }
+    if lacking := [name for name in names if name not in found]:
+        logger.warning(
+            "this site's checkpoint lacks %s, so output_dir does too; dilococtl export has them",
+            listed(lacking),
+        )
+    return {name: tensor.clone().contiguous() for name, tensor in found.items()}
+
+
+def _also_saving(tensors: dict[str, Any]) -> Any:
+    """Makes `save_pretrained` add these, once it has given the others the checkpoint's names."""
+    revert = modeling_utils.revert_weight_conversion  # type: ignore[attr-defined]
+    return replaced(
+        modeling_utils, "revert_weight_conversion", lambda *given: tensors | revert(*given)
+    )
 
 
 def _set_aside(directory: Path) -> None:

@@ -39,12 +39,14 @@ class Plan(TypedDict, total=False):
     steps: int
     examples: int
     fits_adapter: bool  # The adapter is the one of `fitted_adapter`, if that returns any.
+    untrained: list[str]  # The checkpoint has these tensors, and transformers does not load them.
     epoch_steps: int  # If it is 0, every site has the recipe's batch and the same weight.
 
 
 def train(trainer: Any) -> Coverage:
     """Sizes the batches as the run has planned, reports the passes, and joins."""
     plan = _fetch_plan()
+    trainer.untrained = plan.get("untrained", [])  # `save_model` adds them.
     legacy = "format" not in plan
     if plan.get("format", 1) < PLAN_FORMAT:
         trainer.use_legacy_rows(plan.get("format", 1))

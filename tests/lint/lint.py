@@ -155,7 +155,7 @@ PYTHON_PACKAGE = "worker/python/diloco/"
 PYTHON_LAYERS = [
     "_base", "_model", "_export", "_data", "_resume", "_worker", "_coordinator", "__init__",
     "_adapters", "deepspeed", "megatron", "torchtitan", "huggingface", "lightning",
-    "sft", "train", "doctor"]
+    "train", "sft", "doctor"]
 
 # What deciding code does not touch: files, threads, clocks, random numbers.
 IMPURE_HEADERS = {

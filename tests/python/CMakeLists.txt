@@ -20,7 +20,8 @@ set_tests_properties(python python_adapters python_inductor python_install pytho
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
 add_test(NAME python_frameworks COMMAND ${unittest} frameworks_test)
-add_test(NAME python_sft COMMAND ${unittest} sft_test sft_rows_test sft_families_test)
+add_test(NAME python_sft COMMAND ${unittest} sft_test sft_rows_test sft_families_test
+  sft_gpus_test)
 add_test(NAME python_restarts COMMAND ${unittest} random_restarts_test)
 add_test(NAME python_deepspeed COMMAND ${unittest} deepspeed_test)
 add_test(NAME python_megatron COMMAND ${unittest} megatron_test)

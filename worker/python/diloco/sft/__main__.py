@@ -6,6 +6,7 @@ initial weights. Each site then runs the command without `init`, which trains on
 
 import argparse
 import codecs
+import contextlib
 import functools
 import importlib.util
 import json
@@ -22,6 +23,7 @@ import torch
 
 from .. import DilocoError, TemporaryDilocoError
 from .._base.driver import old_driver_error
+from .._base.ranks import Ranks
 from .._base.watchdog import notify
 from .._coordinator.run_file import run_file_text
 from .._export.checkpoint import checkpoint_of
@@ -40,6 +42,7 @@ try:
     from trl.scripts.sft import make_parser
 
     from ..huggingface import _check_arguments
+    from . import gpus
     from .adapter import fitted_adapter, trained_parts
     from .cache import use_private_cache
     from .check import FAULTS, CheckedTrainer
@@ -70,8 +73,8 @@ _KEY_ADVICE = {
     "preprocessing_num_workers": "rename it to dataset_num_proc",
     "overwrite_output_dir": "remove it; an earlier model is moved aside",
     "save_safetensors": "remove it; models are always saved so",
-    "nproc_per_node": "give it to the launcher: torchrun --nproc-per-node N -m diloco.sft",
-    "num_processes": "give it to the launcher: torchrun --nproc-per-node N -m diloco.sft",
+    "nproc_per_node": "remove it; a site uses all its GPUs, unless torchrun starts it",
+    "num_processes": "remove it; a site uses all its GPUs, unless torchrun starts it",
     "accelerate_config": "give it to the launcher: accelerate launch --config_file F -m diloco.sft",
 }
 
@@ -86,6 +89,7 @@ def main(arguments: list[str]) -> int:
     is_init = arguments[:1] == ["init"]
     flags = arguments[1:] + _ON_COORDINATOR.split() if is_init else arguments
     try:
+        gpus.join_if_launched()
         script, args, model, mixture, run = _parse(parser, flags)
         _check_arguments(args)
         _check_data_flags(run)
@@ -102,11 +106,19 @@ def main(arguments: list[str]) -> int:
                     "Sites that share this data must divide it: give each a --dataset_part, from "
                     f"1/{run.sites} to {run.sites}/{run.sites}."
                 )
+        elif gpus.needs_ranks(args, model):
+            return gpus.launch(args.n_gpu, arguments)
         else:
             _run_site(script, args, model, mixture, run)
     except (DilocoError, ValueError, OSError, yaml.YAMLError) as error:
         print(f"diloco.sft: {error}", file=sys.stderr)
         return os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
+    except RuntimeError as error:
+        if not gpus.is_passing_fault(error):
+            raise
+        cause = "a GPU or another rank has failed; start the site again"
+        print(f"diloco.sft: {cause}: {error}", file=sys.stderr)
+        return os.EX_TEMPFAIL
     return 0
 
 
@@ -137,7 +149,7 @@ def _parse(parser: Any, flags: list[str]) -> list[Any]:
 def _add_init_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("init").add_argument
     add("--sites", type=int, default=2, help="the number of sites")
-    add("--ranks", type=int, default=1, help="the data-parallel processes of each site")
+    add("--ranks", type=int, default=1, help="a site's batch, in batches of the recipe")
     add("--examples", type=int, help="the rows of all sites, after any packing, to weigh each")
     add("--equal_sites", action="store_true", help="give all sites the same batch and weight")
     add("--host", help="the name or address by which the sites reach this machine")
@@ -199,7 +211,7 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     rows = datasets.Dataset.from_dict({"input_ids": [[0, 0]]})
     trainer = _trainer(trl.SFTTrainer, args, model, rows)
     plan = Plan(command=command, steps=steps, epoch_steps=0 if run.equal_sites else epoch_steps)
-    plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0, fits_adapter=True)
+    plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0, fits_adapter=True, ranks=run.ranks)
     checkpoint = None if model.use_peft else checkpoint_of(trainer.model, model.model_revision)
     layout = checkpoint.layout(trainer.model) if checkpoint else None
     plan["untrained"] = list(layout.untrained) if layout else []
@@ -253,6 +265,7 @@ def _site_command(flags: list[str], has_data: bool) -> str:
 
 def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> None:
     """Loads this site's rows, trains until the run ends, and saves the final model."""
+    gpus.keep_planned_batch(args)
     set_seed(args.seed)
     use_private_cache(script, mixture)
     load = functools.partial(load_splits, script, args, mixture, own)
@@ -266,6 +279,8 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> Non
     except DilocoError:
         raise
     except Exception as error:  # A template without marks has no exception of its own.
+        if gpus.is_passing_fault(error):
+            raise
         advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
     trainer.show_row()
@@ -274,10 +289,12 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> Non
     if trainer.is_world_process_zero():
         notify(f"this site {trained_parts(trainer.model)}")
     coverage = train(trainer)
-    save_model(trainer)
+    # A launcher ends the other ranks soon after one has exited, so all wait for the first.
+    with contextlib.closing(Ranks("run diloco.sft")) as ranks:
+        save_model(trainer)
+        ranks.agree(coverage.report)
     is_main = trainer.accelerator.is_local_main_process
     trainer.accelerator.end_training()
-    coverage.report()
     if is_main:
         print(f"The run has finished, and its model is in {args.output_dir}.")
 
@@ -302,14 +319,15 @@ def _trainer(kind: Any, args: Any, model: Any, rows: Any, held_out: Any = None) 
     # A run that an earlier release has planned keeps its tensors. Only `init` uses TRL's class.
     if fitted and (kind is trl.SFTTrainer or _fetch_plan().get("fits_adapter")):
         adapter = fitted
-    trainer = kind(
-        model.model_name_or_path,
-        args,
-        train_dataset=rows,
-        eval_dataset=held_out,
-        quantization_config=trl.get_quantization_config(model),
-        peft_config=adapter,
-    )
+    with gpus.loading(args, model):
+        trainer = kind(
+            model.model_name_or_path,
+            args,
+            train_dataset=rows,
+            eval_dataset=held_out,
+            quantization_config=trl.get_quantization_config(model),
+            peft_config=adapter,
+        )
     # TRL ends generation with the turn only if it sees chats, which not every machine does.
     tokenizer = trainer.processing_class
     if tokenizer.chat_template:

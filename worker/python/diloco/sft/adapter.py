@@ -22,7 +22,7 @@ def fitted_adapter(config: Any, source: str, revision: str | None) -> Any:
     """Returns a corrected copy of a LoRA configuration, or None if it needs no correction."""
     if config is None or config.target_modules != "all-linear":
         return None
-    if (model := _empty_model(source, revision)) is None:
+    if (model := empty_model(source, revision)) is None:
         return None
     fitted = copy.deepcopy(config)
     bypassed = [
@@ -43,7 +43,7 @@ def fitted_adapter(config: Any, source: str, revision: str | None) -> Any:
     return fitted if bypassed or missed else None
 
 
-def _empty_model(source: str, revision: str | None) -> Any:
+def empty_model(source: str, revision: str | None) -> Any:
     """Returns the model that TRL will load, without weights. It runs no code of a repository."""
     values, _ = transformers.PreTrainedConfig.get_config_dict(source, revision=revision)
     kind = getattr(transformers, (values.get("architectures") or [""])[0], None)

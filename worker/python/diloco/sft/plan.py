@@ -38,6 +38,7 @@ class Plan(TypedDict, total=False):
     format: int  # A plan without it is legacy: its sites keep their rows, order and batches.
     steps: int
     examples: int
+    ranks: int  # A site's batch is so many times that of the recipe.
     fits_adapter: bool  # The adapter is the one of `fitted_adapter`, if that returns any.
     untrained: list[str]  # The checkpoint has these tensors, and transformers does not load them.
     epoch_steps: int  # If it is 0, every site has the recipe's batch and the same weight.

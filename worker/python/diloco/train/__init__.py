@@ -1,6 +1,7 @@
 """The trainer `transformers`, which trains any causal language model on a run's own data.
 
-`python -m diloco.train` runs a site. The modules are private to that command.
+`python -m diloco.train` runs a site. The modules are private to that command, and to `diloco.sft`,
+which uses its launcher.
 """
 
 import os

@@ -65,8 +65,13 @@ def find_processes(machine: Machine, ranks: int | None, nodes: int, node_rank: i
     return Processes(node_rank * count, count, nodes * count, 0, count)
 
 
-def supervise(processes: Processes, arguments: list[str]) -> int:
-    """Runs this command once for each rank of the node, and returns the site's exit code."""
+def supervise(
+    processes: Processes, arguments: list[str], module: str = "diloco.train", stopped_code: int = 0
+) -> int:
+    """Runs this command once for each rank of the node, and returns the site's exit code.
+
+    `stopped_code` is the code of a rank that a forwarded signal ends before it can handle one.
+    """
     children: list[subprocess.Popen[bytes]] = []
 
     received: set[int] = set()
@@ -86,15 +91,17 @@ def supervise(processes: Processes, arguments: list[str]) -> int:
         for local in range(processes.count):
             own = {"RANK": processes.first + local, "LOCAL_RANK": local}
             own["LOCAL_WORLD_SIZE"] = processes.count
-            command = [sys.executable, "-m", "diloco.train", *arguments]
+            command = [sys.executable, "-m", module, *arguments]
             variables = environment | {key: str(value) for key, value in own.items()}
             children.append(subprocess.Popen(command, env=variables))
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
             signal.signal(number, forward)
-        return _wait(children, processes.first, received)
+        return _wait(children, processes.first, received, stopped_code)
 
 
-def _wait(children: list[subprocess.Popen[bytes]], first_rank: int, received: set[int]) -> int:
+def _wait(
+    children: list[subprocess.Popen[bytes]], first_rank: int, received: set[int], stopped_code: int
+) -> int:
     codes: dict[int, int] = {}  # The ranks are added in the order in which they end.
     deadline = float("inf")
     while len(codes) < len(children):
@@ -104,7 +111,7 @@ def _wait(children: list[subprocess.Popen[bytes]], first_rank: int, received: se
                 child.kill()
             if rank not in codes and (code := child.poll()) is not None:
                 if -code in received:  # The rank was still importing, and has nothing to lose.
-                    code = 0
+                    code = stopped_code
                 elif code < 0:
                     logger.warning("rank %d was ended by signal %d", rank, -code)
                 codes[rank] = code if code >= 0 else os.EX_TEMPFAIL

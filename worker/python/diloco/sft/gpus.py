@@ -16,7 +16,7 @@ from typing import Any
 
 import torch
 import torch.distributed as dist
-from transformers.distributed import DistributedConfig
+from transformers.distributed.configuration_utils import DistributedConfig
 from trl.trainer import sft_trainer
 
 from .._adapters.frameworks import replaced
@@ -65,6 +65,7 @@ def join_if_launched() -> None:
             sys.exit(os.EX_TEMPFAIL)
         machine = dataclasses.replace(train.placement.Machine(**settings), device="auto")
         train.launcher.join_ranks(machine, train.launcher.find_processes(machine, None, 1, 0))
+        torch.set_float32_matmul_precision("highest")  # Here the setting `tf32` decides.
 
 
 def keep_planned_batch(args: Any) -> None:

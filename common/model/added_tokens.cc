@@ -1,9 +1,9 @@
 #include "common/model/added_tokens.h"
 
-#include <algorithm>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <unordered_map>
+#include <unordered_set>
 #include <utility>
 #include <vector>
 
@@ -13,6 +13,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/model/ordered_json.h"
 #include "common/model/tokenizer_files.h"
 
 namespace diloco {
@@ -28,7 +29,7 @@ absl::StatusOr<CompanionJson> ParseCompanion(const char* name,
   if (text.empty()) return CompanionJson::object();
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), name));
   const std::string masked = MaskNonFinite(text);
-  CompanionJson json = CompanionJson::parse(masked, nullptr, false);
+  CompanionJson json = ParseOrderedJson(masked);
   if (json.is_object()) return json;
   return absl::InvalidArgumentError(
       json.is_discarded()
@@ -104,6 +105,8 @@ absl::StatusOr<TokensById> TokensOfList(const std::string& text,
                                         const std::vector<AddedToken>& own) {
   ASSIGN_OR_RETURN(const CompanionJson list,
                    ParseCompanion("added_tokens.json", text));
+  std::unordered_set<std::string> specials;
+  for (const AddedToken& token : named) specials.insert(token.text);
   TokensById tokens;
   for (const auto& [content, id] : list.items()) {
     if (content.empty() || !id.is_number_unsigned()) {
@@ -111,8 +114,7 @@ absl::StatusOr<TokensById> TokensOfList(const std::string& text,
           absl::StrCat("added_tokens.json: \"", Printable(content),
                        "\": expected a token with an id"));
     }
-    const bool special =
-        std::ranges::count(named, content, &AddedToken::text) > 0;
+    const bool special = specials.contains(content);
     tokens[id.get<int64_t>()] = {
         .text = content, .special = special, .normalized = !special};
   }

@@ -18,6 +18,7 @@
 #include "common/model/checkpoint_layout.h"
 #include "common/model/hf_directory.h"
 #include "common/model/hf_tokenizer.h"
+#include "common/model/ordered_json.h"
 #include "common/model/safetensors.h"
 #include "common/model/sentencepiece_model.h"
 #include "common/model/tokenizer_files.h"
@@ -289,7 +290,7 @@ absl::Status KeepTokenizerClass(FileSystem* fs, const std::string& dir) {
       !CheckJsonText(text).ok()) {
     return absl::OkStatus();
   }
-  OrderedJson config = OrderedJson::parse(text, nullptr, false);
+  OrderedJson config = ParseOrderedJson(text);
   if (!config.is_object()) return absl::OkStatus();
   config.emplace("tokenizer_class", "PreTrainedTokenizerFast");
   const char* const plain = "tokenization_plain.PlainTokenizerFast";
@@ -318,14 +319,17 @@ struct FrozenTensor {
 absl::Status TakeFrozen(FileSystem* fs, const std::string& dir,
                         const char* prefix,
                         std::vector<FrozenTensor>& tensors) {
+  std::map<std::string, size_t> places;
+  for (size_t i = 0; i < tensors.size(); ++i) places[tensors[i].name] = i;
   for (int number = 0;; ++number) {
     const std::string path =
         JoinPath(dir, absl::StrCat(prefix, number, ".safetensors"));
     if (!fs->Exists(path)) return absl::OkStatus();
     ASSIGN_OR_RETURN(const auto file, SafetensorsReader::Open(fs, path));
     for (const SafetensorsEntry& entry : file.tensors()) {
-      auto tensor = std::ranges::find(tensors, entry.name, &FrozenTensor::name);
-      if (tensor == tensors.end()) {
+      const auto [place, is_new] = places.emplace(entry.name, tensors.size());
+      auto tensor = tensors.begin() + static_cast<ptrdiff_t>(place->second);
+      if (is_new) {
         tensor = tensors.insert(
             tensor, {entry.name, {entry.shape.begin(), entry.shape.end()}, {}});
       } else if (entry.shape.empty() || tensor->shape.empty()) {
@@ -424,7 +428,8 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
     return WriteExportTensors(fs, JoinPath(dir, "model.safetensors"), shards[0],
                               contents.type, contents.cancel);
   }
-  OrderedJson map;
+  // The names come sorted, and an OrderedJson would search them for each.
+  nlohmann::json map;
   uint64_t total = 0;
   for (size_t i = 0; i < shards.size(); ++i) {
     const std::string name =
@@ -438,7 +443,7 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
   }
   OrderedJson index;
   index["metadata"]["total_size"] = total;
-  index["weight_map"] = std::move(map);
+  index["weight_map"] = OrderedJson(map);
   return WriteText(fs, dir, "model.safetensors.index.json", Dump(index));
 }
 
@@ -511,7 +516,7 @@ absl::Status CorrectAttachedConfig(FileSystem* fs, const std::string& dir,
   ASSIGN_OR_RETURN(const std::string text,
                    ReadFile(fs, JoinPath(dir, "config.json")));
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), "config.json"));
-  OrderedJson json = OrderedJson::parse(text, nullptr, false);
+  OrderedJson json = ParseOrderedJson(text);
   if (!json.is_object())
     return absl::InvalidArgumentError("config.json is no JSON object");
   json["dtype"] = TorchName(type);

@@ -9,6 +9,7 @@
 #include "common/model/added_tokens.h"
 #include "common/model/hf_directory.h"
 #include "common/model/hf_tokenizer.h"
+#include "common/model/ordered_json.h"
 
 namespace diloco {
 namespace {
@@ -24,7 +25,7 @@ void EditJsonFile(Files& files, const char* name,
                   absl::FunctionRef<void(KeyedJson&)> edit) {
   const auto file = files.find(name);
   if (file == files.end() || !CheckJsonText(file->second).ok()) return;
-  const KeyedJson before = KeyedJson::parse(file->second, nullptr, false);
+  const KeyedJson before = ParseOrderedJson(file->second);
   if (!before.is_object()) return;
   KeyedJson json = before;
   edit(json);

@@ -147,29 +147,30 @@ class ExportPlanner {
   std::set<std::string> used_;
 };
 
-// Returns the tensor's values, for which it fills `buffer` if it must.
-absl::Span<const float> AssembledValues(const ExportTensor& planned,
-                                        std::vector<float>& buffer) {
-  if (!planned.literal.empty()) return planned.literal;
-  if (planned.cuts.empty()) return planned.tensor.values;
-  const auto elements = static_cast<size_t>(ElementCount(planned.tensor.shape));
+}  // namespace
+
+absl::Span<const float> ExportTensor::Assemble(
+    std::vector<float>& buffer) const {
+  if (!literal.empty()) return literal;
+  if (cuts.empty()) return tensor.values;
+  const auto elements = static_cast<size_t>(ElementCount(tensor.shape));
   // Most experts are one stretch of their stack, and need no copy.
-  const TensorCut& first = planned.cuts[0];
-  if (planned.cuts.size() == 1 && std::cmp_equal(first.sizes[0], elements) &&
+  const TensorCut& first = cuts[0];
+  if (cuts.size() == 1 && std::cmp_equal(first.sizes[0], elements) &&
       first.read[1] == 1 && first.write[1] == 1)
     return first.source.subspan(first.read[0], elements);
-  buffer.resize(elements);
-  for (const TensorCut& cut : planned.cuts)
+  buffer.assign(elements, 0.0F);
+  for (const TensorCut& cut : cuts)
     CopyCut(cut, 0, cut.read[0], cut.write[0], buffer);
   return buffer;
 }
 
-}  // namespace
-
 uint64_t ExportTensor::Bytes(WeightType type) const {
   if (!tensor.dtype.empty()) return tensor.bytes.size();
-  return static_cast<uint64_t>(ElementCount(tensor.shape)) *
-         BytesOf(keeps_fp32 ? WeightType::kFp32 : type);
+  const uint64_t elements =
+      cuts.empty() ? literal.size() + tensor.values.size()
+                   : static_cast<uint64_t>(ElementCount(tensor.shape));
+  return elements * BytesOf(keeps_fp32 ? WeightType::kFp32 : type);
 }
 
 absl::StatusOr<std::vector<ExportTensor>> PlanExportTensors(
@@ -186,30 +187,6 @@ absl::StatusOr<std::vector<ExportTensor>> PlanExportTensors(
   }
   RETURN_IF_ERROR(WithContext(tensors.status(), kCheckpointLayoutFile));
   return tensors;
-}
-
-absl::Status WriteExportTensors(FileSystem* fs, const std::string& path,
-                                std::span<const ExportTensor> tensors,
-                                WeightType type,
-                                const std::atomic<bool>* cancel) {
-  std::vector<std::vector<float>> buffers(tensors.size());
-  std::vector<SafetensorsTensor> written;
-  written.reserve(tensors.size());
-  for (size_t i = 0; i < tensors.size(); ++i) {
-    SafetensorsTensor& tensor = written.emplace_back(tensors[i].tensor);
-    const absl::Span<const float> values =
-        AssembledValues(tensors[i], buffers[i]);
-    if (!tensors[i].keeps_fp32) {
-      tensor.values = values;
-      continue;
-    }
-    tensor.values = {};
-    tensor.dtype = "F32";
-    tensor.bytes =
-        absl::string_view(reinterpret_cast<const char*>(values.data()),
-                          values.size() * sizeof(float));
-  }
-  return WriteSafetensors(fs, path, std::move(written), type, cancel);
 }
 
 }  // namespace diloco

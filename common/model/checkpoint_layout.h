@@ -34,6 +34,8 @@ struct TensorCut {
 // A tensor of the export. Its values are assembled only when it is written.
 struct ExportTensor {
   uint64_t Bytes(WeightType type) const;
+  // Returns the tensor's values, for which it fills `buffer` if it must.
+  absl::Span<const float> Assemble(std::vector<float>& buffer) const;
 
   SafetensorsTensor tensor;     // Has no values if either of the next two has.
   std::vector<TensorCut> cuts;  // An element that none of them writes is 0.
@@ -48,11 +50,13 @@ absl::StatusOr<std::vector<ExportTensor>> PlanExportTensors(
     absl::string_view record, std::span<const SafetensorsTensor> run,
     WeightType type);
 
-// Writes one file. The errors are those of WriteSafetensors.
+// Writes one file. The errors are those of WriteSafetensors. If the values lie
+// in the mapping of `mapped`, only a window of them stays in memory.
 absl::Status WriteExportTensors(FileSystem* fs, const std::string& path,
                                 std::span<const ExportTensor> tensors,
                                 WeightType type,
-                                const std::atomic<bool>* cancel);
+                                const std::atomic<bool>* cancel,
+                                ReadableFile* mapped = nullptr);
 
 }  // namespace diloco
 

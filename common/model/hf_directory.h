@@ -82,6 +82,8 @@ struct HfExport {
   // file, however large it is.
   uint64_t shard_bytes = kDefaultShardBytes;
   const std::atomic<bool>* cancel = nullptr;  // Not owned; ends it, CANCELLED.
+  // The file whose mapping `theta` is, if any. It is not owned.
+  ReadableFile* mapped = nullptr;
 };
 
 // Writes `dir`, which must not exist, under a temporary name beside it and

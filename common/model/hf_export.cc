@@ -426,7 +426,7 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
   const auto shards = ToShards(contents, std::move(planned));
   if (shards.size() == 1) {
     return WriteExportTensors(fs, JoinPath(dir, "model.safetensors"), shards[0],
-                              contents.type, contents.cancel);
+                              contents.type, contents.cancel, contents.mapped);
   }
   // The names come sorted, and an OrderedJson would search them for each.
   nlohmann::json map;
@@ -439,7 +439,8 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
       total += each.Bytes(contents.type);
     }
     RETURN_IF_ERROR(WriteExportTensors(fs, JoinPath(dir, name), shards[i],
-                                       contents.type, contents.cancel));
+                                       contents.type, contents.cancel,
+                                       contents.mapped));
   }
   OrderedJson index;
   index["metadata"]["total_size"] = total;

@@ -1,11 +1,8 @@
 #include "common/model/safetensors.h"
 
 #include <algorithm>
-#include <cmath>
-#include <nlohmann/json.hpp>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_join.h"
 #include "common/base/lfs_pointer.h"
 #include "common/base/little_endian.h"
 #include "common/base/status_macros.h"
@@ -19,42 +16,6 @@ namespace {
 constexpr size_t kLengthBytes = 8;
 // Values converted at a time.
 constexpr size_t kChunkElements = 1 << 18;
-
-Codec CodecOf(WeightType type) {
-  switch (type) {
-    case WeightType::kFp32:
-      return Codec::kFp32;
-    case WeightType::kBf16:
-      return Codec::kBf16;
-    case WeightType::kFp16:
-      return Codec::kFp16;
-  }
-  return Codec::kFp32;
-}
-
-const char* DtypeOf(WeightType type) {
-  switch (type) {
-    case WeightType::kFp32:
-      return "F32";
-    case WeightType::kBf16:
-      return "BF16";
-    case WeightType::kFp16:
-      return "F16";
-  }
-  return "F32";
-}
-
-absl::Status CheckRange(const SafetensorsTensor& tensor, WeightType type) {
-  if (type != WeightType::kFp16) return absl::OkStatus();
-  constexpr float kBeyond = 65520;  // Rounds to infinity, and so does more.
-  for (const float value : tensor.values) {
-    if (std::abs(value) < kBeyond) continue;
-    return absl::InvalidArgumentError(
-        absl::StrCat("tensor \"", Printable(tensor.name), "\" has the value ",
-                     value, ", which fp16 cannot hold: write bf16 or fp32"));
-  }
-  return absl::OkStatus();
-}
 
 }  // namespace
 
@@ -164,70 +125,6 @@ absl::Status SafetensorsReader::ReadFloatRange(SafetensorsEntry entry,
   entry.elements = std::min<uint64_t>(
       out.size(), entry.elements - std::min(first, entry.elements));
   return ReadFloats(entry, out);
-}
-
-const char* WeightTypeName(WeightType type) { return CodecName(CodecOf(type)); }
-
-uint64_t BytesOf(WeightType type) { return EncodedBytes(CodecOf(type), 1); }
-
-absl::Status WriteSafetensors(FileSystem* fs, const std::string& path,
-                              std::vector<SafetensorsTensor> tensors,
-                              WeightType type,
-                              const std::atomic<bool>* cancel) {
-  for (SafetensorsTensor& tensor : tensors) {
-    if (tensor.dtype.empty()) tensor.dtype = DtypeOf(type);
-  }
-  // With the widest types first, every tensor is aligned.
-  std::ranges::sort(tensors, {}, [](const SafetensorsTensor& tensor) {
-    return std::pair(-int64_t{SafetensorsDtypeBits(tensor.dtype)},
-                     std::string_view(tensor.name));
-  });
-  const Codec codec = CodecOf(type);
-  std::string header = R"({"__metadata__":{"format":"pt"})";
-  uint64_t end = 0;
-  for (const SafetensorsTensor& tensor : tensors) {
-    RETURN_IF_ERROR(CheckRange(tensor, type));
-    const uint64_t begin = end;
-    end += EncodedBytes(codec, tensor.values.size()) + tensor.bytes.size();
-    absl::StrAppend(&header, ",", nlohmann::json(tensor.name).dump(),
-                    R"(:{"dtype":")", tensor.dtype, R"(","shape":[)",
-                    absl::StrJoin(tensor.shape, ","), R"(],"data_offsets":[)",
-                    begin, ",", end, "]}");
-  }
-  header += '}';
-  // Aligns the data for readers that map the file.
-  while (header.size() % 8 != 0) header += ' ';
-
-  std::string prefix;
-  AppendLe<uint64_t>(&prefix, header.size());
-  prefix += header;
-  ASSIGN_OR_RETURN(const std::unique_ptr<WritableFile> file,
-                   fs->OpenForWrite(path));
-  RETURN_IF_ERROR(file->Truncate(0));
-  RETURN_IF_ERROR(file->Reserve(prefix.size() + end));
-  RETURN_IF_ERROR(file->WriteAt(0, prefix));
-  uint64_t offset = prefix.size();
-  std::vector<char> buffer;
-  for (const SafetensorsTensor& tensor : tensors) {
-    if (!tensor.bytes.empty())
-      RETURN_IF_ERROR(file->WriteAt(offset, tensor.bytes));
-    offset += tensor.bytes.size();
-    absl::Span<const float> values = tensor.values;
-    while (!values.empty()) {
-      if (cancel != nullptr && *cancel) {
-        return absl::CancelledError(
-            absl::StrCat(path, ": writing was stopped"));
-      }
-      const size_t count = std::min(values.size(), kChunkElements);
-      buffer.resize(EncodedBytes(codec, count));
-      Encode(codec, values.first(count), absl::MakeSpan(buffer));
-      RETURN_IF_ERROR(file->WriteAt(
-          offset, absl::string_view(buffer.data(), buffer.size())));
-      offset += buffer.size();
-      values.remove_prefix(count);
-    }
-  }
-  return file->Sync();
 }
 
 }  // namespace diloco

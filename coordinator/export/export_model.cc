@@ -24,7 +24,12 @@ std::string FileText(uint32_t fragment, const v1::FileRef& file) {
       " of fragment ", fragment, " version ", file.version());
 }
 
-absl::StatusOr<PartReader> OpenPart(FileSystem* fs, uint32_t fragment,
+struct MappedPart {
+  PartReader reader;
+  ReadableFile* file;  // The reader owns it.
+};
+
+absl::StatusOr<MappedPart> OpenPart(FileSystem* fs, uint32_t fragment,
                                     const v1::FileRef& file, int64_t elements,
                                     const FetchFile& fetch) {
   ASSIGN_OR_RETURN(const Digest digest, DecodeDigest("digest", file.digest()));
@@ -32,6 +37,7 @@ absl::StatusOr<PartReader> OpenPart(FileSystem* fs, uint32_t fragment,
                    fetch(digest.ToHex(), digest, file.bytes()));
   ASSIGN_OR_RETURN(std::unique_ptr<ReadableFile> content,
                    fs->OpenForRead(path));
+  ReadableFile* const mapped = content.get();
   ASSIGN_OR_RETURN(PartReader part,
                    PartReader::Open(std::move(content), digest.Short()));
   const PartHeader& header = part.header();
@@ -42,16 +48,16 @@ absl::StatusOr<PartReader> OpenPart(FileSystem* fs, uint32_t fragment,
         header.first_element + header.elements, " of fragment ",
         header.fragment, "; expected 0 to ", elements, " of ", fragment));
   }
-  return part;
+  return MappedPart{std::move(part), mapped};
 }
 
 // Opened all at once: what is open stays readable when retention takes it.
-absl::StatusOr<std::vector<PartReader>> OpenParts(
+absl::StatusOr<std::vector<MappedPart>> OpenParts(
     FileSystem* fs, const v1::FragmentFiles& fragment, int64_t elements,
     const FetchFile& fetch) {
-  std::vector<PartReader> parts;
+  std::vector<MappedPart> parts;
   for (const v1::FileRef& file : fragment.files()) {
-    absl::StatusOr<PartReader> part =
+    absl::StatusOr<MappedPart> part =
         OpenPart(fs, fragment.fragment(), file, elements, fetch);
     if (!part.ok()) {
       return WithContext(part.status(), FileText(fragment.fragment(), file));
@@ -62,26 +68,30 @@ absl::StatusOr<std::vector<PartReader>> OpenParts(
 }
 
 // The sum of the parts, from byte `offset` of `out` on; its digest.
-absl::StatusOr<Digest> WriteSum(const std::vector<PartReader>& parts,
+absl::StatusOr<Digest> WriteSum(const std::vector<MappedPart>& parts,
                                 uint64_t offset, WritableFile* out,
                                 const std::atomic<bool>& cancel) {
   BlockDigester digester;
   std::vector<float> sum(kRunFrames * kFrameElements), change(kFrameElements);
-  const int64_t frames = parts[0].frames();
+  const int64_t frames = parts[0].reader.frames();
   for (int64_t begin = 0; begin < frames; begin += kRunFrames) {
     if (cancel) return absl::CancelledError("the export was stopped");
     size_t filled = 0;
-    for (int64_t i = begin; i < std::min(frames, begin + kRunFrames); ++i) {
-      const size_t elements = parts[0].FrameElements(i);
-      const absl::Span<float> frame =
-          absl::MakeSpan(sum).subspan(filled, elements);
-      RETURN_IF_ERROR(parts[0].ReadFrame(i, frame));
-      for (size_t p = 1; p < parts.size(); ++p) {
+    // Only this run of one part is in memory, however many changes there are.
+    for (size_t p = 0; p < parts.size(); ++p) {
+      const PartReader& part = parts[p].reader;
+      filled = 0;
+      for (int64_t i = begin; i < std::min(frames, begin + kRunFrames); ++i) {
+        const size_t elements = part.FrameElements(i);
+        const absl::Span<float> frame =
+            absl::MakeSpan(sum).subspan(filled, elements);
+        filled += elements;
         const absl::Span<float> added = absl::MakeSpan(change).first(elements);
-        RETURN_IF_ERROR(parts[p].ReadFrame(i, added));
+        RETURN_IF_ERROR(part.ReadFrame(i, p == 0 ? frame : added));
+        if (p == 0) continue;
         for (size_t e = 0; e < elements; ++e) frame[e] += added[e];
       }
-      filled += elements;
+      parts[p].file->ReleaseMapped();
     }
     const absl::string_view bytes(reinterpret_cast<const char*>(sum.data()),
                                   filled * sizeof(float));
@@ -116,7 +126,7 @@ absl::Status WriteValues(FileSystem* fs,
                          const Layout& layout, const FetchFile& fetch,
                          const std::string& scratch,
                          const std::atomic<bool>& cancel) {
-  std::vector<std::vector<PartReader>> parts;
+  std::vector<std::vector<MappedPart>> parts;
   for (uint32_t i = 0; i < layout.fragments.size(); ++i) {
     const v1::FragmentFiles& fragment =
         description.fragments(static_cast<int>(i));
@@ -127,7 +137,7 @@ absl::Status WriteValues(FileSystem* fs,
                        " files; expected fragment ", i, " by at least one"));
     }
     ASSIGN_OR_RETURN(
-        std::vector<PartReader> opened,
+        std::vector<MappedPart> opened,
         OpenParts(fs, fragment, layout.fragments[i].elements, fetch));
     parts.push_back(std::move(opened));
   }

@@ -35,6 +35,7 @@ absl::Status WriteExport(FileSystem* fs,
   ASSIGN_OR_RETURN(contents.trained, TrainedAsOf(description));
   contents.layout = &model.layout;
   contents.theta = model.theta;
+  contents.mapped = model.file.get();
   contents.model_card = ModelCard(description, model.layout.parameters);
   contents.type = target.type;
   contents.shard_bytes = target.shard_bytes;

@@ -17,6 +17,7 @@
 #include "common/base/utf8.h"
 #include "common/text/arrow/column_name.h"
 #include "common/text/file_kinds.h"
+#include "common/text/json_field.h"
 #include "common/text/passages.h"
 #include "common/text/text_encoding.h"
 #include "common/text/utf8_share.h"
@@ -216,6 +217,8 @@ absl::StatusOr<std::string> TextOfObject(const DocumentRecord& record,
 // Half a character is a fault only in the field that is read.
 absl::StatusOr<std::string> TextOfJsonLine(DocumentRecord record,
                                            const std::string& field) {
+  if (auto plain = ScanJsonField(record.content, field))
+    return *std::move(plain);
   const std::vector<size_t> halves = MaskSurrogates(&record.content);
   absl::StatusOr<std::string> text = TextOfObject(record, field);
   if (halves.empty() || !text.ok()) return text;
@@ -728,8 +731,11 @@ absl::StatusOr<bool> DocumentReader::NextInFile(DocumentRecord* record) {
       if (text.empty()) continue;
       return true;
     }
-    if (!text.empty()) text.push_back('\n');
-    text.append(line);
+    if (text.empty()) {
+      text.swap(line);
+    } else {
+      text.append("\n").append(line);
+    }
     record->line = lines_;
     if (form_ != DocumentForm::kParagraphs) return true;
     if (text.size() > kMaxDocumentBytes) {

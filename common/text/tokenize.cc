@@ -165,10 +165,6 @@ class Job {
   std::string InOut(const std::string& name) const {
     return JoinPath(options_.out, name);
   }
-  bool FromStandardInput() const {
-    return std::count(options_.in.begin(), options_.in.end(), kStandardInput) >
-           0;
-  }
 
   // What OUT gets of the tokenizer, by name.
   absl::Status ReadTokenizerFiles() {
@@ -218,6 +214,7 @@ class Job {
       absl::StrAppend(&all, " max ", options_.max_tokens);
     for (const std::string& path : options_.in) {
       before_.push_back(all_bytes_);
+      from_standard_input_ |= path == kStandardInput;
       // The commit in its URL identifies a file on the hub.
       if (IsHubUrl(path)) absl::StrAppend(&all, "\n", path);
       if (path == kStandardInput || IsHubUrl(path)) {
@@ -525,7 +522,7 @@ class Job {
   // First behind the first chunk, so that nobody waits to find the disk full.
   absl::Status SaveNowAndThen() ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_) {
     const Instant begin = Clock::Real()->Now();
-    if (FromStandardInput() || begin < next_save_) return absl::OkStatus();
+    if (from_standard_input_ || begin < next_save_) return absl::OkStatus();
     RETURN_IF_ERROR(SaveShards());
     RETURN_IF_ERROR(
         WriteFileAtomic(fs_, InOut(kUnfinishedName), UnfinishedToJson(state_)));
@@ -587,6 +584,7 @@ class Job {
   std::vector<std::string> shards_before_;  // Of the dataset that is in OUT.
   uint64_t all_bytes_ = 0;
   bool size_known_ = true;
+  bool from_standard_input_ = false;
   bool has_added_tokens_ = false;  // By the tokenizer's companions.
 
   Mutex read_mutex_;

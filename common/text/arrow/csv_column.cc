@@ -162,6 +162,11 @@ class CsvColumn final : public TableColumn {
       header_bytes = bytes;
       options_.delimiter = names.size() > 1 ? delimiter : kNoDelimiter;
     }
+    if (names.empty() && !ended_) {
+      throw std::invalid_argument(
+          "the CSV header is longer than the limit of 1 MiB, or has a quote "
+          "that is never closed");
+    }
     // A --field that includes the space asks for the cells as they are.
     if (IsPadded(names) && !wanted.starts_with(' ')) {
       SkipPadding();

@@ -45,8 +45,8 @@ const char* DtypeOf(WeightType type) {
   return "F32";
 }
 
-absl::Status CheckRange(const std::string& name, absl::Span<const float> values,
-                        WeightType type) {
+absl::Status CheckFitsType(const std::string& name,
+                           absl::Span<const float> values, WeightType type) {
   if (type != WeightType::kFp16) return absl::OkStatus();
   constexpr float kBeyond = 65520;  // Rounds to infinity, and so does more.
   for (const float value : values) {
@@ -134,7 +134,8 @@ absl::Status WriteExportTensors(FileSystem* fs, const std::string& path,
             absl::StrCat(path, ": writing was stopped"));
       }
       const size_t count = std::min(values.size(), kValuesInAWrite);
-      RETURN_IF_ERROR(CheckRange(tensor.name, values.first(count), each.type));
+      RETURN_IF_ERROR(
+          CheckFitsType(tensor.name, values.first(count), each.type));
       buffer.resize(EncodedBytes(codec, count));
       Encode(codec, values.first(count), absl::MakeSpan(buffer));
       RETURN_IF_ERROR(file->WriteAt(

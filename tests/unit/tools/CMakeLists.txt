@@ -1,1 +1,2 @@
-diloco_test(unit tools LIBS PkgConfig::ZSTD ZLIB::ZLIB common_flags common_hub worker_tools test_support)
+diloco_test(unit tools LIBS PkgConfig::ZSTD ZLIB::ZLIB common_flags common_hub worker_tools
+  nlohmann_json::nlohmann_json test_support)

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cstdio>
 #include <optional>
+#include <random>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -40,12 +42,14 @@ class SentenceSource {
       if (!more.ok() || !*more) return false;
       at_ = 0;
     }
-    size_t end = std::min(text_.find('\n', at_), text_.size());
+    const std::string_view ahead =
+        std::string_view(text_).substr(at_, kSentenceBytes + 1);
+    size_t end = at_ + std::min(ahead.find('\n'), ahead.size());
     bool cut = false;
     if (end - at_ > kSentenceBytes) {
-      const size_t space = text_.rfind(' ', at_ + kSentenceBytes);
-      end = space != std::string::npos && space > at_ ? space
-                                                      : at_ + kSentenceBytes;
+      const size_t space = ahead.rfind(' ');
+      end = at_ +
+            (space != std::string::npos && space > 0 ? space : kSentenceBytes);
       // Not inside a character.
       while ((text_[end] & 0xC0) == 0x80) --end;
       cut = true;
@@ -56,7 +60,6 @@ class SentenceSource {
     return true;
   }
   const absl::Status& status() const { return status_; }
-  bool untouched() const { return input_ == 0 && !reader_.has_value(); }
   // Given so far, without line ends.
   uint64_t bytes() const { return bytes_; }
 
@@ -120,6 +123,48 @@ class SentenceSource {
   absl::Status status_;
 };
 
+struct SampledLine {
+  uint64_t lot = 0;
+  uint64_t number = 0;
+  std::string text;
+};
+
+// Returns as many lines as fit into `max_bytes`, in their order. Each line
+// draws a lot and the lowest stay, so every line has the same chance. The seed
+// is fixed.
+std::vector<SampledLine> SampleLines(SentenceSource& source,
+                                     uint64_t max_bytes) {
+  // Very short lines need more memory than their bytes.
+  const auto cost = [](const SampledLine& line) {
+    return std::max<uint64_t>(line.text.size(), 32);
+  };
+  std::vector<SampledLine> kept;  // A heap, with the highest lot first.
+  std::mt19937_64 random;
+  uint64_t lowest_dropped = UINT64_MAX;
+  uint64_t filled = 0;
+  for (SampledLine line; source.Next(&line.text); ++line.number) {
+    line.lot = random();
+    if (line.text.empty() || line.lot >= lowest_dropped) continue;
+    filled += cost(line);
+    kept.push_back(line);
+    std::ranges::push_heap(kept, {}, &SampledLine::lot);
+    for (; filled > max_bytes; kept.pop_back()) {
+      std::ranges::pop_heap(kept, {}, &SampledLine::lot);
+      lowest_dropped = kept.back().lot;
+      filled -= cost(kept.back());
+    }
+  }
+  std::ranges::sort(kept, {}, &SampledLine::number);
+  uint64_t bytes = 0;
+  for (const SampledLine& line : kept) bytes += line.text.size();
+  if (bytes < source.bytes() && source.status().ok()) {
+    DILOCO_LOG(WARNING) << "training on a sample of " << bytes
+                        << " of the text's " << source.bytes()
+                        << " bytes, drawn evenly from all its lines";
+  }
+  return kept;
+}
+
 // SentencePiece's complaints that come from the text, in words of ours.
 absl::Status Explain(const TrainTokenizerOptions& options, uint64_t bytes,
                      const std::string& error) {
@@ -173,6 +218,19 @@ absl::Status TrainTokenizer(FileSystem* fs,
         options.out, ": the model would replace the text: name another --out"));
   }
   SentenceSource source(fs, std::move(paths), options);
+  // Nothing is read before SentencePiece asks, which shows that it is there.
+  std::optional<std::vector<SampledLine>> lines;
+  size_t given = 0;
+  const auto next = [&](std::string* sentence) {
+    if (!lines.has_value()) lines = SampleLines(source, options.sample_bytes);
+    if (given == lines->size() || !source.status().ok()) {
+      *lines = std::vector<SampledLine>();
+      given = 0;
+      return false;
+    }
+    *sentence = std::move((*lines)[given++].text);
+    return true;
+  };
   std::string model;
   const std::string error = TrainSentencePiece(
       {{"model_type", "bpe"},
@@ -188,10 +246,10 @@ absl::Status TrainTokenizer(FileSystem* fs,
        {"num_threads", "1"},
        // Errors are returned, and said by us.
        {"minloglevel", "2"}},
-      [&](std::string* sentence) { return source.Next(sentence); }, &model);
+      next, &model);
   RETURN_IF_ERROR(source.status());
   // The library is missing, which no other text would mend.
-  if (!error.empty() && source.untouched())
+  if (!error.empty() && !lines.has_value())
     return absl::FailedPreconditionError(error);
   if (!error.empty()) return Explain(options, source.bytes(), error);
   return WriteFileAtomic(fs, options.out, model);

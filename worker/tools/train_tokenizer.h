@@ -21,6 +21,9 @@ struct TrainTokenizerOptions : TextOptions {
   // back the encoded text byte for byte whatever it begins with.
   bool dummy_prefix = false;
   bool skip_bad = false;  // Malformed records are left out.
+  // A longer text is sampled. SentencePiece needs about eight times this much
+  // memory.
+  uint64_t sample_bytes = 100'000'000;
 };
 
 // Identity normaliser, spaces kept, newline a piece of its own, bytes as

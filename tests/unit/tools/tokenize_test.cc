@@ -525,6 +525,30 @@ TEST_CASE("a trained tokenizer gives every text back, newlines included") {
                Catch::Contains(options.in) && Catch::Contains("1000000"));
 }
 
+TEST_CASE("a tokenizer learns from all parts of a text that it samples") {
+  const TempDir dir;
+  std::string text;
+  for (const char* word : {"opening", "middle", "finish"}) {
+    for (int i = 0; i < 2000; ++i) absl::StrAppend(&text, word, " ", i, "\n");
+  }
+  TrainTokenizerOptions options;
+  options.in = dir.Write("a.txt", text);
+  options.out = dir.File("t.model");
+  options.vocab = 330;
+  options.sample_bytes = text.size() / 4;
+  REQUIRE(TrainTokenizer(kFs, options).ok());
+  const std::string model = *ReadFile(kFs, options.out);
+  const auto tokenizer = OpenTokenizer(kFs, options.out);
+  REQUIRE(tokenizer.ok());
+  for (const char* word : {"opening", "middle", "finish"})
+    CHECK((*tokenizer)->Encode(word)->size() == 1);
+  REQUIRE(TrainTokenizer(kFs, options).ok());
+  CHECK(*ReadFile(kFs, options.out) == model);
+  options.sample_bytes = 10 * text.size();
+  REQUIRE(TrainTokenizer(kFs, options).ok());
+  CHECK(*ReadFile(kFs, options.out) != model);
+}
+
 TEST_CASE("rare characters are made of bytes and take no places of words") {
   const TempDir dir;
   std::string text;

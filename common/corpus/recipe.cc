@@ -2,11 +2,14 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <span>
+#include <string_view>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/corpus/draw_order.h"
+#include "common/corpus/source_checks.h"
 #include "common/data/permutation.h"
 #include "common/hub/hub_listing.h"
 #include "common/text/text_source.h"
@@ -27,11 +30,6 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeFile, name, bytes, sample, parts,
                                    streams)
 }  // namespace recipe_v1
 
-inline void to_json(nlohmann::json& json, const RecipeFile& file) {
-  recipe_v1::to_json(json, file);
-  if (file.stored_as.has_value()) json["stored_as"] = *file.stored_as;
-}
-
 inline void from_json(const nlohmann::json& json, RecipeFile& file) {
   recipe_v1::from_json(json, file);
   if (json.contains("stored_as"))
@@ -40,13 +38,14 @@ inline void from_json(const nlohmann::json& json, RecipeFile& file) {
 
 namespace recipe_v1 {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
-                                   token_ids, least_bytes, tokens_per_byte,
-                                   files)
+                                   token_ids, least_bytes, tokens_per_byte)
 }  // namespace recipe_v1
 
 // A source's JSON identifies its pieces, so that of format 1 must not change.
+// DumpWithFiles fills in the files.
 inline void to_json(nlohmann::json& json, const RecipeSource& source) {
   recipe_v1::to_json(json, source);
+  json["files"] = nlohmann::json::array();
   if (source.small_reads) json["small_reads"] = true;
   if (source.strict) json["strict"] = true;
   if (source.excerpt_tokens == 0 && source.held_out.empty()) return;
@@ -56,6 +55,7 @@ inline void to_json(nlohmann::json& json, const RecipeSource& source) {
 
 inline void from_json(const nlohmann::json& json, RecipeSource& source) {
   recipe_v1::from_json(json, source);
+  json.at("files").get_to(source.files);
   source.small_reads = json.value("small_reads", false);
   source.strict = json.value("strict", false);
   source.excerpt_tokens = json.value("excerpt_tokens", 0U);
@@ -68,6 +68,35 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextLocation, text, hub, from, to, example)
 
 namespace {
 
+// Dumps `json`, with the files of `sources` in its empty lists of files. A tree
+// of 100,000 files would take several times as long. The keys are sorted, as
+// the library sorts them.
+std::string DumpWithFiles(const nlohmann::json& json,
+                          std::span<const RecipeSource> sources) {
+  constexpr std::string_view kList = R"("files":[)";
+  const std::string frame = json.dump();
+  std::string text;
+  size_t copied = 0;
+  for (const RecipeSource& source : sources) {
+    const size_t inside = frame.find(kList, copied) + kList.size();
+    text.append(frame, copied, inside - copied);
+    copied = inside;
+    for (const RecipeFile& file : source.files) {
+      absl::StrAppend(&text, text.back() == '[' ? "" : ",", R"({"bytes":)",
+                      file.bytes, R"(,"name":)",
+                      nlohmann::json(file.name).dump(), R"(,"parts":)",
+                      file.parts, R"(,"sample":)", file.sample);
+      if (file.stored_as.has_value()) {
+        absl::StrAppend(&text, R"(,"stored_as":)",
+                        nlohmann::json(*file.stored_as).dump());
+      }
+      text += file.streams ? R"(,"streams":true})" : R"(,"streams":false})";
+    }
+  }
+  text.append(frame, copied);
+  return text;
+}
+
 absl::Status BadRecipe(const std::string& what) {
   return absl::InvalidArgumentError(absl::StrCat(
       kRecipeName, " is damaged or from a newer release: ", Printable(what)));
@@ -77,6 +106,26 @@ bool IsLocalOrPinned(const std::string& hub) {
   const std::optional<HubName> name = ParseHubName(hub);
   return hub.empty() || (name.has_value() && IsCommitHash(name->revision));
 }
+
+// Appends each piece that a reader can begin with.
+void AddFirstPieces(const RecipeSource& source, uint32_t index,
+                    std::vector<TextPiece>& pieces) {
+  uint64_t grouped = source.least_bytes;
+  for (uint32_t i = 0; i < source.files.size(); ++i) {
+    const RecipeFile& file = source.files[i];
+    const uint64_t bytes = TextBytesOf(source, file);
+    if (file.parts == 1 && grouped < source.least_bytes) {
+      ++pieces.back().files;
+      grouped += bytes;
+      continue;
+    }
+    grouped = file.parts == 1 ? bytes : source.least_bytes;
+    for (uint32_t part = 0; part < (file.streams ? 1 : file.parts); ++part)
+      pieces.push_back({index, i, 1, part});
+  }
+}
+
+}  // namespace
 
 absl::Status CheckRecipe(const TextRecipe& recipe) {
   constexpr uint64_t kLargestFile = uint64_t{1} << 43;
@@ -100,26 +149,6 @@ absl::Status CheckRecipe(const TextRecipe& recipe) {
   return absl::OkStatus();
 }
 
-// Appends each piece that a reader can begin with.
-void AddFirstPieces(const RecipeSource& source, uint32_t index,
-                    std::vector<TextPiece>& pieces) {
-  uint64_t grouped = source.least_bytes;
-  for (uint32_t i = 0; i < source.files.size(); ++i) {
-    const RecipeFile& file = source.files[i];
-    const uint64_t bytes = TextBytesOf(source, file);
-    if (file.parts == 1 && grouped < source.least_bytes) {
-      ++pieces.back().files;
-      grouped += bytes;
-      continue;
-    }
-    grouped = file.parts == 1 ? bytes : source.least_bytes;
-    for (uint32_t part = 0; part < (file.streams ? 1 : file.parts); ++part)
-      pieces.push_back({index, i, 1, part});
-  }
-}
-
-}  // namespace
-
 TextSpec DecisiveOptions(TextSpec spec) {
   spec.name.clear();
   spec.skip_bad = false;
@@ -130,7 +159,7 @@ std::string RecipeToJson(const TextRecipe& recipe) {
   nlohmann::json json = recipe;
   // The JSON of an earlier recipe must not change, because settings pin it.
   if (recipe.even_draws) json["even_draws"] = true;
-  return json.dump() + "\n";
+  return DumpWithFiles(json, recipe.sources) + "\n";
 }
 
 absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json) {
@@ -188,7 +217,9 @@ std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
     AddFirstPieces(recipe.sources[i], i, first);
     nlohmann::json source = recipe.sources[i];
     source["spec"] = DecisiveOptions(recipe.sources[i].spec);
-    identities.push_back(Sha256(source.dump()).ToBytes());
+    const std::string text =
+        DumpWithFiles(source, std::span(recipe.sources).subspan(i, 1));
+    identities.push_back(Sha256(text).ToBytes());
   }
   const Permutation order(first.size(), recipe.seed, 0);
   std::vector<TextPiece> pieces;

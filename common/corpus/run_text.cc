@@ -121,7 +121,7 @@ class RecipeMaker {
     for (RecipeSource& source : stored.sources) source.spec.skip_bad = false;
     text_.json = RecipeToJson(stored);
     if (text_.json == RecipeToJson(saved_.recipe)) text_.json = saved_.json;
-    RETURN_IF_ERROR(ParseRecipe(text_.json).status());
+    RETURN_IF_ERROR(CheckRecipe(stored));
     return std::move(text_);
   }
 

@@ -12,6 +12,7 @@
 #include "common/base/utf8.h"
 #include "common/corpus/source_files.h"
 #include "common/corpus/source_reader.h"
+#include "common/corpus/text_memo.h"
 #include "common/hub/hub_dataset.h"
 #include "common/io/pattern.h"
 #include "common/text/dataset_directory.h"
@@ -180,6 +181,9 @@ absl::Status CheckEncodingOfSource(FileSystem* fs, const RecipeSource& source,
   constexpr uint64_t kCheckedFiles = 128;
   if (!source.hub.empty() || source.spec.skip_bad || source.token_ids)
     return absl::OkStatus();
+  TextMemo* const memo = TextMemo::current;
+  if (memo != nullptr && std::ranges::count(memo->decodable, source.spec) > 0)
+    return absl::OkStatus();
   uint64_t total = 0;
   for (const RecipeFile& file : source.files)
     total += TextBytesOf(source, file);
@@ -192,6 +196,7 @@ absl::Status CheckEncodingOfSource(FileSystem* fs, const RecipeSource& source,
     RETURN_IF_ERROR(CheckEncodingOfFile(
         fs, path, options, is_small ? kCheckedBytes : kCheckedBytes / count));
   }
+  if (memo != nullptr) memo->decodable.push_back(source.spec);
   return absl::OkStatus();
 }
 

@@ -13,6 +13,9 @@
 
 namespace diloco {
 
+// Returns INVALID_ARGUMENT if ParseRecipe would refuse the recipe's JSON.
+absl::Status CheckRecipe(const TextRecipe& recipe);
+
 // Returns INVALID_ARGUMENT if `options` would misread a local file of a new
 // text without an error: a table as plain text, or UTF-8 as another encoding.
 absl::Status CheckReadingOfFiles(FileSystem* fs,

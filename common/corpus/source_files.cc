@@ -10,6 +10,7 @@
 #include "common/base/utf8.h"
 #include "common/corpus/block_cache.h"
 #include "common/corpus/run_tokenizer.h"
+#include "common/corpus/text_memo.h"
 #include "common/data/fingerprint.h"
 #include "common/hub/hub_listing.h"
 #include "common/text/file_kinds.h"
@@ -109,11 +110,11 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
         path, " has ", paths.size(), " files, and the limit is ",
         kMostTextFiles, "; join them into JSON Lines, or name a part"));
   }
+  const std::filesystem::path base = root.lexically_normal();
   for (const std::string& one : paths) {
     RecipeFile& file = source.files.emplace_back();
     file.name =
-        std::filesystem::path(one).lexically_normal().lexically_relative(
-            root.lexically_normal());
+        std::filesystem::path(one).lexically_normal().lexically_relative(base);
     if (!StaysInside(file.name) || file.name == kStandardInput ||
         FindInvalidUtf8(file.name).has_value()) {
       return absl::InvalidArgumentError(absl::StrCat(
@@ -131,6 +132,50 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
     RETURN_IF_ERROR(DetectStorage(*opened, file));
   }
   return source;
+}
+
+absl::StatusOr<ListedSource> ListSplits(FileSystem* fs, const NamedText& text,
+                                        const TextNote& note) {
+  const absl::Cleanup dataset_card = DeleteLastDatasetFile;
+  std::unique_ptr<DatasetView> hub;
+  if (IsHubUrl(text.path)) {
+    ASSIGN_OR_RETURN(hub, ViewDataset(text.path));
+  }
+  ListedSource listed;
+  // Another split may serve for validation.
+  const auto of_training = [&](const std::string& line) {
+    note(absl::StrReplaceAll(line,
+                             {{"skipped, not in the split",
+                               "not trained on, since not in the split"}}));
+  };
+  ASSIGN_OR_RETURN(listed.training, ListSplit(fs, hub.get(), text,
+                                              text.spec.split, of_training));
+  auto own =
+      ListSplit(fs, hub.get(), text, "validation", [](const std::string&) {});
+  if (hub != nullptr) RETURN_IF_ERROR(hub->status());
+  if (own.ok() && std::ranges::count(listed.training.files, own->files[0].name,
+                                     &RecipeFile::name) == 0)
+    listed.validation = *std::move(own);
+  return listed;
+}
+
+absl::StatusOr<ListedSource> ListSplitsOnce(FileSystem* fs,
+                                            const NamedText& text,
+                                            const TextNote& note) {
+  TextMemo* const memo = TextMemo::current;
+  if (memo == nullptr) return ListSplits(fs, text, note);
+  for (const TextMemo::Listing& known : memo->listings) {
+    if (known.text.path != text.path || known.text.spec != text.spec) continue;
+    for (const std::string& line : known.notes) note(line);
+    return known.listed;
+  }
+  std::vector<std::string> notes;
+  const auto keep = [&](const std::string& line) {
+    note(notes.emplace_back(line));
+  };
+  ASSIGN_OR_RETURN(ListedSource listed, ListSplits(fs, text, keep));
+  memo->listings.push_back({text, listed, std::move(notes)});
+  return listed;
 }
 
 absl::Status CheckUnchanged(FileSystem* fs, const std::string& path,
@@ -173,27 +218,9 @@ std::string RootOfSource(const std::string& path, bool directory) {
 absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
                                         const RunScale& scale,
                                         const TextNote& note) {
-  const absl::Cleanup dataset_card = DeleteLastDatasetFile;
-  std::unique_ptr<DatasetView> hub;
-  if (IsHubUrl(text.path)) {
-    ASSIGN_OR_RETURN(hub, ViewDataset(text.path));
-  }
-  ListedSource listed;
-  // Another split may serve for validation.
-  const auto of_training = [&](const std::string& line) {
-    note(absl::StrReplaceAll(line,
-                             {{"skipped, not in the split",
-                               "not trained on, since not in the split"}}));
-  };
-  ASSIGN_OR_RETURN(listed.training, ListSplit(fs, hub.get(), text,
-                                              text.spec.split, of_training));
+  ASSIGN_OR_RETURN(ListedSource listed, ListSplitsOnce(fs, text, note));
   CutIntoParts(scale, listed.training);
-  auto own =
-      ListSplit(fs, hub.get(), text, "validation", [](const std::string&) {});
-  if (hub != nullptr) RETURN_IF_ERROR(hub->status());
-  if (own.ok() && std::ranges::count(listed.training.files, own->files[0].name,
-                                     &RecipeFile::name) == 0)
-    CutIntoParts(scale, listed.validation.emplace(*std::move(own)));
+  if (listed.validation.has_value()) CutIntoParts(scale, *listed.validation);
   return listed;
 }
 

@@ -3,6 +3,7 @@
 #include <fnmatch.h>
 
 #include <algorithm>
+#include <climits>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
@@ -10,8 +11,18 @@
 
 namespace diloco {
 
-bool MatchesPattern(const std::string& pattern, const std::string& name) {
-  return fnmatch(pattern.c_str(), name.c_str(), FNM_PERIOD) == 0;
+bool MatchesPattern(std::string_view pattern, std::string_view name) {
+  // Each file of a corpus meets a hundred patterns, and most fail at one end.
+  const auto differ = [](char wanted, char found) {
+    return wanted != found && wanted != '*' && wanted != '?' && wanted != '[' &&
+           wanted != ']' && wanted != '\\';
+  };
+  if (!pattern.empty() && !name.empty() &&
+      (differ(pattern.front(), name.front()) ||
+       differ(pattern.back(), name.back())))
+    return false;
+  return fnmatch(std::string(pattern).c_str(), std::string(name).c_str(),
+                 FNM_PERIOD) == 0;
 }
 
 absl::StatusOr<std::vector<std::string>> FilesMatching(
@@ -48,7 +59,7 @@ std::vector<std::string> SplitPaths(FileSystem* fs, absl::string_view paths) {
   for (size_t i = 0; i < parts.size();) {
     std::string path = parts[i];
     size_t next = i + 1;
-    while (next < parts.size() && !is_file(path)) {
+    while (next < parts.size() && path.size() < PATH_MAX && !is_file(path)) {
       absl::StrAppend(&path, ",", parts[next++]);
     }
     if (!is_file(path)) path = parts[i], next = i + 1;

@@ -3,6 +3,7 @@
 #define COMMON_IO_PATTERN_H_
 
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "absl/status/statusor.h"
@@ -12,7 +13,7 @@
 namespace diloco {
 
 // With *, ? and [...]; a hidden name only by a pattern that begins with a dot.
-bool MatchesPattern(const std::string& pattern, const std::string& name);
+bool MatchesPattern(std::string_view pattern, std::string_view name);
 
 // `path` itself when there is such a file; else those whose name matches its
 // last part, sorted, without directories. NOT_FOUND says how many did not.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <initializer_list>
+#include <string_view>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/strip.h"
@@ -13,10 +14,10 @@
 namespace diloco {
 namespace {
 
-bool NameMatchesAny(const std::string& path,
-                    std::initializer_list<const char*> patterns) {
-  const std::string name = path.substr(path.rfind('/') + 1);
-  return std::ranges::any_of(patterns, [&](const char* pattern) {
+bool NameMatchesAny(std::string_view path,
+                    std::initializer_list<std::string_view> patterns) {
+  const std::string_view name = path.substr(path.rfind('/') + 1);
+  return std::ranges::any_of(patterns, [&](std::string_view pattern) {
     return MatchesPattern(pattern, name);
   });
 }

@@ -71,6 +71,21 @@ void NoteSuspectNames(const std::vector<std::string>& named, InputNote note) {
   }
 }
 
+void NoteRepeatedFiles(FileSystem* fs, const std::vector<std::string>& files,
+                       InputNote note) {
+  std::map<std::string, std::string> resolved;  // Each directory, only once.
+  std::set<std::string> seen;
+  for (const std::string& path : files) {
+    const std::string target = fs->FollowLinks(path).value_or(path);
+    const auto [dir, is_new] = resolved.try_emplace(DirName(target));
+    if (is_new) dir->second = ResolvedPath(dir->first);
+    if (!seen.insert(
+                 JoinPath(dir->second, target.substr(target.rfind('/') + 1)))
+             .second)
+      note(path + ": is read more than once");
+  }
+}
+
 void NoteMatchedDirectories(FileSystem* fs, const std::string& pattern,
                             InputNote note) {
   const auto names = fs->List(DirName(pattern));
@@ -203,12 +218,7 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
     note(warning);
   }
   NoteSuspectNames(named, note);
-  std::set<std::string> seen;
-  for (const std::string& path : files) {
-    if (!seen.insert(ResolvedPath(path)).second) {
-      note(path + ": is read more than once");
-    }
-  }
+  NoteRepeatedFiles(local, files, note);
   return files;
 }
 

@@ -17,6 +17,7 @@
 #include "common/base/status_macros.h"
 #include "common/corpus/draw_order.h"
 #include "common/corpus/run_text.h"
+#include "common/corpus/text_memo.h"
 #include "common/io/path.h"
 #include "common/io/shared_file_system.h"
 #include "coordinator/cli/change_settings.h"
@@ -193,6 +194,7 @@ class FirstRunFile {
   }
 
   absl::StatusOr<LoadedRun> Draft() {
+    TextMemo memo;
     uint64_t seed = RunConfig().seed;
     ASSIGN_OR_RETURN(input_, ReadNumberFlags(flags_, seed));
     ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_, path_, seed));

@@ -21,6 +21,14 @@ TEST_CASE("a pattern names files, in order, and no directory") {
         absl::StatusCode::kNotFound);
 }
 
+TEST_CASE("a pattern may begin and end with any kind of element") {
+  for (const char* pattern :
+       {"a.txt", "*t", "a*", "?.tx?", "[ab].tx[st]", "\\a.tx\\t"})
+    CHECK(MatchesPattern(pattern, "a.txt"));
+  for (const char* pattern : {"", "b*", "*.csv", "a.tt", "[b].txt"})
+    CHECK_FALSE(MatchesPattern(pattern, "a.txt"));
+}
+
 TEST_CASE("commas separate paths, but for a name that has one") {
   const TempDir dir;
   FileSystem* const fs = FileSystem::Posix();

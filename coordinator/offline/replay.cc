@@ -4,11 +4,11 @@
 #include <memory>
 #include <optional>
 #include <utility>
+#include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/part_file.h"
-#include "coordinator/store/part_values.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -41,6 +41,24 @@ absl::StatusOr<PartReader> OpenPart(FileSystem* fs, const std::string& path,
   return PartReader::Open(std::move(file), path);
 }
 
+absl::StatusOr<std::vector<float>> ReadSnapshotFile(FileSystem* fs,
+                                                    const std::string& path,
+                                                    const FileRef& expected,
+                                                    uint32_t fragment) {
+  ASSIGN_OR_RETURN(const PartReader reader, OpenPart(fs, path, expected));
+  const PartHeader& header = reader.header();
+  if (header.codec != Codec::kFp32 || header.fragment != fragment) {
+    return absl::InvalidArgumentError(
+        absl::StrCat(path, " is no snapshot of fragment ", fragment));
+  }
+  std::vector<float> values(static_cast<size_t>(header.elements));
+  for (int64_t i = 0; i < reader.frames(); ++i) {
+    RETURN_IF_ERROR(reader.ReadFrame(
+        i, absl::MakeSpan(values).subspan(i * kFrameElements, kFrameElements)));
+  }
+  return values;
+}
+
 absl::StatusOr<PartReader> OpenBlob(const RunArchive& archive,
                                     uint32_t fragment, uint64_t version) {
   const FileRef blob = archive.FilesOf(fragment, version).blob;
@@ -62,20 +80,11 @@ absl::StatusOr<FragmentValues> LoadImage(const RunArchive& archive,
                           "outer state snapshot"));
   FragmentValues values;
   values.version = version;
-  {
-    ASSIGN_OR_RETURN(const PartReader reader,
-                     OpenPart(archive.fs(), theta, files.theta_image));
-    values.theta.resize(static_cast<size_t>(reader.header().elements));
-  }
-  {
-    ASSIGN_OR_RETURN(const PartReader reader,
-                     OpenPart(archive.fs(), momentum, files.momentum_image));
-    values.outer_state.resize(static_cast<size_t>(reader.header().elements));
-  }
-  RETURN_IF_ERROR(ReadPartValues(archive.fs(), theta, files.theta_image,
-                                 fragment, absl::MakeSpan(values.theta)));
-  RETURN_IF_ERROR(ReadPartValues(archive.fs(), momentum, files.momentum_image,
-                                 fragment, absl::MakeSpan(values.outer_state)));
+  ASSIGN_OR_RETURN(values.theta, ReadSnapshotFile(archive.fs(), theta,
+                                                  files.theta_image, fragment));
+  ASSIGN_OR_RETURN(
+      values.outer_state,
+      ReadSnapshotFile(archive.fs(), momentum, files.momentum_image, fragment));
   const Digest digest = DigestOfValues(values.theta);
   if (digest != archive.DigestOf(fragment, version)) {
     return absl::DataLossError(

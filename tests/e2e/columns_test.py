@@ -122,6 +122,8 @@ class Csv(Columns):
         self.worker("tokenize --in a.csv --json-lines=false --out lines")
         self.write("a.csv", 'id,text\n1,a\n2,"b\n3,c\n')
         self.assertIn("quote in CSV row 3 is never closed", self.refusal("a.csv"))
+        self.write("a.csv", "text," + "x" * 5_000_000 + "\na,b\n")
+        self.assertIn("header is longer than the limit of 1 MiB", self.refusal("a.csv"))
         self.write("a.csv", "id,text\n1,a\n2,b,c\n3,d\n")
         self.assertIn("a.csv:3: the CSV row has 3 cells", self.refusal("a.csv"))
         self.worker("tokenize --in a.csv --skip-bad --out data")

@@ -69,6 +69,18 @@ TEST_CASE("a layout record cuts, transposes, joins and renames tensors") {
   CHECK(file.Find("second")->dtype == "BF16");
 }
 
+TEST_CASE("a tensor is zero where no part writes, whatever came before") {
+  FaultFileSystem fs;
+  const std::string record = LayoutRecordOf(R"(
+      "a": {"shape": [4], "parts": [
+        {"from": "stack", "sizes": [4], "read": [1, 2], "write": [0, 1]}]},
+      "b": {"shape": [4], "parts": [
+        {"from": "stack", "sizes": [2], "read": [2, 2], "write": [0, 2]}]})");
+  const auto file = ExportWithRecord(&fs, record, StackAndBias());
+  CHECK(ExportedValues(file, "a") == std::vector<float>{1, 3, 5, 7});
+  CHECK(ExportedValues(file, "b") == std::vector<float>{2, 0, 4, 0});
+}
+
 TEST_CASE("a layout record that does not fit the run is an error") {
   const auto part = [](const char* walk) {
     return absl::StrCat(

@@ -1,4 +1,5 @@
 // Recipes, and the pieces that they cut a text into.
+#include <nlohmann/json.hpp>
 #include <random>
 
 #include "absl/strings/str_replace.h"
@@ -6,6 +7,7 @@
 #include "common/corpus/run_text.h"
 #include "common/corpus/source_checks.h"
 #include "common/corpus/source_reader.h"
+#include "common/corpus/text_memo.h"
 #include "common/data/split_names.h"
 #include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
@@ -175,6 +177,32 @@ TEST_CASE_METHOD(
   request.texts[0].spec.path = "corpus";
   CHECK(Make().json == first.json);
   CHECK(Make().validation == first.validation);
+}
+
+TEST_CASE_METHOD(Corpus, "a recipe is written as the JSON library writes it") {
+  TextRecipe recipe = Make().recipe;
+  recipe.sources.push_back(recipe.sources[0]);
+  recipe.sources[0].spec.path = R"("files":[)";
+  RecipeFile& file = recipe.sources[1].files[0];
+  file.name = "a \"quoted\" caf\xC3\xA9";
+  file.streams = true;
+  file.stored_as = FileStorage::kCompressed;
+  const std::string json = RecipeToJson(recipe);
+  CHECK(nlohmann::json::parse(json).dump() + "\n" == json);
+  CHECK(RecipeToJson(ParseRecipe(json).value()) == json);
+}
+
+TEST_CASE_METHOD(Corpus, "with a memo, later drafts do not list a text again") {
+  const std::string plain = Make().json;
+  {
+    TextMemo memo;
+    request.scale.interval_tokens *= 50;
+    Make();
+    request.scale.interval_tokens /= 50;
+    Put("corpus/new.txt", "more");
+    CHECK(Make().json == plain);
+  }
+  CHECK(Make().json != plain);
 }
 
 TEST_CASE_METHOD(Corpus, "invalid bytes in any file stop a new run") {

@@ -116,6 +116,13 @@ class Tensors(unittest.TestCase):
                 train(run, model)
             assert_holds(nn.ModuleDict({"inner": model.inner}), run.export())
 
+    def test_too_many_tensors_are_refused_before_any_is_written(self) -> None:
+        model = nn.ModuleDict({f"{n}{'x' * 2**15}": nn.Linear(1, 1) for n in range(50)})
+        with Run() as run:
+            with self.assertRaisesRegex(diloco.DilocoError, "100 tensors exceed.*stack"):
+                diloco.save_initial(model, run.initial)
+            self.assertFalse(os.path.exists(run.initial))
+
     def test_excluded_tensors_stay_local(self):
         model = Net(norm=nn.BatchNorm1d)
         exclude = ["blocks.2", "*.3.bias", "head.weight"]  # The last is tied to embed.weight.

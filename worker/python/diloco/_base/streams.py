@@ -3,6 +3,13 @@
 import torch
 
 
+def accelerators(model: torch.nn.Module) -> list[torch.device]:
+    """Returns the devices of the parameters, but the CPU. Module.parameters() is far slower."""
+    tensors = (each for module in model.modules() for each in module._parameters.values())
+    devices = (each.device for each in tensors if each is not None and not each.is_cpu)
+    return [each for each in dict.fromkeys(devices) if each.type != "meta"]
+
+
 class Streams:
     """The CUDA streams of one model.
 
@@ -18,7 +25,7 @@ class Streams:
 
     def synchronize(self) -> None:
         """Waits for all streams of the model's GPUs."""
-        self._devices = {each.device for each in self._model.parameters() if each.is_cuda}
+        self._devices = {each for each in accelerators(self._model) if each.type == "cuda"}
         for device in self._devices:
             torch.cuda.synchronize(device)
 

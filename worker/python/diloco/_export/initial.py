@@ -49,6 +49,7 @@ from .pretrained import pretrained_files, pretrained_model
 from .safetensors import Entry, write_safetensors
 
 _ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
+_MAX_LIST_BYTES = 3 << 20  # This is kMaxTensorListBytes in common/model/named_tensors.h.
 Pieces = Iterator[tuple[str, torch.Tensor]]
 
 
@@ -96,6 +97,7 @@ def write_initial(
         selected = Selected(module, exclude, shards, ranks)
         if ranks.size == 1 and dist.is_initialized() and dist.get_rank():
             return  # Rank 0 has the whole model too.
+        _check_count(selected.synced)
         ranks.agree(lambda: _check_buffers(selected.synced))
         entries, metadata = {}, {"format": "pt"}
         for name, whole in selected.synced.catalog.tensors.items():
@@ -150,9 +152,21 @@ def _exported_shapes(selected: Selected, frozen: list[Slot], constants: bytes) -
 
 def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
     """Returns the ranks that must make the call. A rank with the whole model may be alone."""
-    has_dtensors = any(isinstance(slot.held, DTensor) for slot in Names(model).slots())
+    slots = Names(model).slots() if dist.is_initialized() else ()
+    has_dtensors = any(isinstance(slot.held, DTensor) for slot in slots)
     is_split = has_dtensors or shards is not None or isinstance(model, Stages)
     return Ranks(f"call diloco.{function}", alone=not is_split)
+
+
+def _check_count(parameters: Parameters) -> None:
+    """Refuses a model whose list of tensors the coordinator would refuse."""
+    tensors = [(name, each.shape, each.kind) for name, each in parameters.catalog.tensors.items()]
+    text = json.dumps(tensors, separators=(",", ":"), ensure_ascii=False)
+    if len(text.encode()) > _MAX_LIST_BYTES:
+        raise DilocoError(
+            f"the names and shapes of the model's {len(tensors)} tensors exceed {_MAX_LIST_BYTES} "
+            "bytes; stack similar tensors, such as experts, into one"
+        )
 
 
 def _check_buffers(parameters: Parameters) -> None:

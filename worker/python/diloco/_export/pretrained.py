@@ -78,7 +78,8 @@ def pretrained_model(selection: Selection) -> Any:
     classes = {"peft": "PeftModel", "transformers.modeling_utils": "PreTrainedModel"}
     # A library that nobody has imported has made no model.
     kinds = [getattr(sys.modules.get(library), name, ()) for library, name in classes.items()]
-    outermost = [module for prefix, module in selection.modules() if not prefix]
+    modules = selection.modules() if any(kinds) else ()
+    outermost = [module for prefix, module in modules if not prefix]
     return next((each for kind in kinds for each in outermost if isinstance(each, kind)), None)
 
 

@@ -33,7 +33,8 @@ def write_safetensors(
     path: Path, entries: dict[str, Entry], metadata: dict[str, str], ranks: Ranks
 ) -> None:
     """Every rank must call this. The leader replaces the file once the new one is complete."""
-    names = sorted(entries, key=lambda name: (list(_DTYPES).index(entries[name].dtype), name))
+    order = list(_DTYPES)
+    names = sorted(entries, key=lambda name: (order.index(entries[name].dtype), name))
     header: dict[str, object] = {"__metadata__": metadata}
     end = 0
     for name in names:

@@ -4,6 +4,7 @@ A box is a rectangular block of a tensor. The bridge asks for ranges of a flatte
 `range_boxes` cuts into boxes. The catalog intersects those with the boxes that the ranks hold.
 """
 
+import functools
 import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -19,6 +20,7 @@ class Box(NamedTuple):
     offset: Index
     size: Index
 
+    @functools.lru_cache(1024)  # noqa: B019 (A model's layers repeat a few boxes, which are small.)
     def __str__(self) -> str:
         return f"[{', '.join(f'{at}:{at + n}' for at, n in zip(*self, strict=True))}]"
 

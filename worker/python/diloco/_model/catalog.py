@@ -5,7 +5,7 @@ asks the catalog where the values of a range are.
 """
 
 import functools
-from collections.abc import Iterator
+import math
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -13,6 +13,8 @@ import torch
 
 from .._base.errors import DilocoError
 from .boxes import Box, Boxes, Index, range_boxes
+
+_REMEMBERED_CUTS = 1024
 
 
 class Part(NamedTuple):
@@ -36,13 +38,13 @@ class Holder(NamedTuple):
 class Piece(NamedTuple):
     """The intersection of a requested range with a box that some ranks hold.
 
-    It lies in `run`, which is a contiguous box of that range.
+    In a buffer that has the range, the box begins at `start` and has the whole tensor's `strides`.
     """
 
     holders: list[Holder]  # These are in the order of the ranks.
     box: Box
-    run: Box
-    start: int  # The place of `run` in the range that is moved.
+    strides: Index
+    start: int
 
 
 @dataclass
@@ -65,8 +67,6 @@ class Whole:
     @functools.cached_property
     def targets(self) -> dict[Box, list[Holder]]:
         """The boxes that are written."""
-        if not (self.masters and self.others):
-            return self.sources
         boxes = self.masters | self.others
         return {box: sorted(self.masters.get(box, []) + self.others.get(box, [])) for box in boxes}
 
@@ -89,11 +89,13 @@ class Catalog:
                 self._add(part, Holder(rank, number), first_ranks[part.name])
         tile = functools.cache(_tiling)  # A model's layers repeat a few layouts.
         arrange = functools.cache(Boxes)
+        self._cut = functools.lru_cache(_REMEMBERED_CUTS)(_cut)
         self._sources: dict[str, Boxes] = {}
-        self._targets: dict[str, Boxes] = {}
+        self._targets: dict[str, Boxes] = {}  # It has only those that differ from the sources.
         for name, whole in self.tensors.items():
             self._sources[name], overlap, hole = tile(whole.shape, tuple(whole.sources))
-            self._targets[name] = arrange(tuple(whole.targets), whole.shape)
+            if whole.masters and whole.others:
+                self._targets[name] = arrange(tuple(whole.targets), whole.shape)
             if overlap:
                 first, second = (f"{name}{b} on rank {whole.sources[b][0].rank}" for b in overlap)
                 raise DilocoError(
@@ -107,15 +109,14 @@ class Catalog:
                     f"the shards of all ranks must cover its shape {list(whole.shape)}"
                 )
 
-    def pieces(self, name: str, first: int, count: int, writes: bool = False) -> Iterator[Piece]:
+    def pieces(self, name: str, first: int, count: int, writes: bool = False) -> list[Piece]:
         """Cuts a range of the flattened tensor at the boxes that are read, or else written."""
         whole = self.tensors[name]
-        holders, boxes = (
-            (whole.targets, self._targets) if writes else (whole.sources, self._sources)
-        )
-        for run, start in range_boxes(whole.shape, first, first + count):
-            for number, box in boxes[name].meeting(run):
-                yield Piece(holders[boxes[name].boxes[number]], box, run, start - first)
+        holders, boxes = whole.sources, self._sources
+        if writes and name in self._targets:
+            holders, boxes = whole.targets, self._targets
+        cuts = self._cut(boxes[name], whole.shape, first, count)
+        return [Piece(holders[held], box, strides, start) for held, box, strides, start in cuts]
 
     def _add(self, part: Part, holder: Holder, first_rank: int) -> None:
         whole = self.tensors[part.name]
@@ -134,6 +135,16 @@ class Catalog:
             if (whole.masters and whole.others) or holders:
                 whole.is_held_once = False
             holders.append(holder)
+
+
+def _cut(boxes: Boxes, shape: Index, first: int, count: int) -> list[tuple[Box, Box, Index, int]]:
+    """Returns a range's pieces, each with the box that it lies in instead of its holders."""
+    strides = tuple(math.prod(shape[dim + 1 :]) for dim in range(len(shape)))
+    return [
+        (boxes.boxes[number], box, strides, box.span(shape).start - first)
+        for run, _ in range_boxes(shape, first, first + count)
+        for number, box in boxes.meeting(run)
+    ]
 
 
 def _tiling(

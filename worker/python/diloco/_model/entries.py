@@ -43,10 +43,12 @@ class Entries:
         self.late: set[str] = set()
         self._changed_constants: set[str] = set()
         self._steps = 0
-        synced = {identity(slot.held) for slot in selection.synced}
-        for slot in selection.slots():
+        firsts = set(selection.synced)
+        has_others = len(firsts) < len(selection.first_slots)
+        synced = {identity(slot.held) for slot in firsts if has_others}
+        for slot in selection.first_slots:
             tensor = slot.held
-            if identity(tensor) in synced:
+            if slot in firsts or identity(tensor) in synced:
                 self.treatments[slot.name] = "synchronised"
                 continue
             # Any other buffer is a counter, an observer or a mask.

@@ -2,7 +2,7 @@
 
 import torch
 
-from .tensors import has_values, local_part
+from .tensors import has_finite_sum, has_values, local_part
 
 _MOMENTA = ("exp_avg", "momentum_buffer")
 
@@ -11,12 +11,12 @@ def is_finite(value: object, allow_infinity: bool = False) -> bool:
     """Whether all tensors in nested dictionaries and lists are finite. It copies none of them."""
     if isinstance(value, dict):
         value = list(value.values())
-    if isinstance(value, list | tuple):
+    if isinstance(value, (list, tuple)):
         return all(is_finite(each, allow_infinity) for each in value)
     if not isinstance(value, torch.Tensor):
         return True
     values = local_part(value).detach()
-    if not has_values(values):
+    if not has_values(values) or has_finite_sum(values):
         return True
     if values.is_complex():
         return is_finite([values.real, values.imag], allow_infinity)

@@ -32,6 +32,8 @@ def check_mapping(selection: Selection, when: str) -> None:
 
 
 def _is_mapped(selection: Selection, slot: Slot) -> bool:
+    if not isinstance(slot.held, DTensor) and selection.declare is None:
+        return True  # The tensor is its own shard.
     shards = [shard for shard in selection.shards(slot) if shard.values.numel()]
     used = _used_values(selection, slot, shards)
     if used is None:

@@ -13,6 +13,7 @@ import torch
 from .._base.errors import DilocoError
 from .._base.exchange import Exchange
 from .._base.ranks import Ranks
+from .._base.streams import accelerators
 from .catalog import Catalog, Part, Piece
 from .shards import Shard, overwrite
 from .tensors import Names, Slot, reshard
@@ -37,14 +38,14 @@ class Parameters:
         self._names = names
         self._slots = slots
         self._ranks = ranks
-        self.shards, self._parts, self.owners = ranks.agree(self._declare)
-        devices = [t.device for t in names.model.parameters() if not (t.is_cpu or t.is_meta)]
+        self.shards, self._parts, self.owners = ranks.agree(lambda: _declare(self._find()))
+        devices = accelerators(names.model)
         lists, have_gpus = zip(*ranks.collect((self._parts, bool(devices))), strict=True)
         self.catalog = Catalog(list(lists))
         # Values travel on this device, and so over the default process group unless it is the CPU.
         self.device = devices[0] if all(have_gpus) else torch.device("cpu")
         self._spans: dict[str, list[range]] = {}
-        for part in self._parts:
+        for part in self._parts if ranks.size > 1 else ():
             self._spans.setdefault(part.name, []).append(part.box.span(part.shape))
         # The buffers as the run last wrote them. They stand in for infinities, which stay local.
         self._written = {
@@ -56,9 +57,13 @@ class Parameters:
     def refresh(self) -> None:
         """Finds this rank's shards again, which training may have moved. No rank waits here."""
         reshard(self._names.model)
-        self.shards, parts, _ = self._declare()
+        found = self._find()
+        if self.shards == [shard for shard, _ in found]:  # They are the very same objects.
+            return
+        shards, parts, _ = _declare(found)
         before, now = ([(p.name, p.shape, p.box) for p in each] for each in (self._parts, parts))
         if before == now:
+            self.shards = shards
             return
         name = min(set(before) ^ set(now) or before)[0]
         old, new = ([list(shape) for n, shape, _ in each if n == name] for each in (before, now))
@@ -74,9 +79,11 @@ class Parameters:
         exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
         for rank, _, piece, at in self._pieces(slices, writes=False):
             holder = piece.holders[0]
-            if holder.rank == own:
+            if holder.rank == rank == own:
+                _place(window, at, piece).copy_(self._values(holder.number, piece))
+            elif holder.rank == own:
                 exchange.send(rank, self._values(holder.number, piece))
-            if rank == own:
+            elif rank == own:
                 exchange.receive(holder.rank, piece.box.size, _place(window, at, piece).copy_)
         exchange.run()
 
@@ -97,18 +104,29 @@ class Parameters:
                 for _, _, at, count in shared[own]:
                     window[at : at + count] += values[at : at + count].mul_(keep)
         for rank, name, piece, at in self._pieces(slices, writes=True):
+            numbers = [holder.number for holder in piece.holders if holder.rank == own]
+            factor = keep if tensors[name].is_held_once else None
             if rank == own:
-                for target in dict.fromkeys(holder.rank for holder in piece.holders):
-                    exchange.send(target, _place(window, at, piece))
-            if numbers := [holder.number for holder in piece.holders if holder.rank == own]:
-                factor = keep if tensors[name].is_held_once else None
+                given = _place(window, at, piece)
+                self._store(numbers, piece, factor, given)
+                if len(numbers) < len(piece.holders):
+                    for target in {holder.rank for holder in piece.holders} - {own}:
+                        exchange.send(target, given)
+            elif numbers:
                 store = functools.partial(self._store, numbers, piece, factor)
                 exchange.receive(rank, piece.box.size, store)
         exchange.run()
 
     def chunks(self, name: str) -> Iterator[torch.Tensor]:
         """Reads a whole tensor in flat pieces of fp32. Only the leader's pieces have values."""
-        size = math.prod(self.catalog.tensors[name].shape)
+        whole = self.catalog.tensors[name]
+        size = math.prod(whole.shape)
+        if self._ranks.size == 1 and size <= _CHUNK and len(whole.sources) == 1:
+            [piece] = self.catalog.pieces(name, 0, size)  # No exchange is needed.
+            values = self._values(piece.holders[0].number, piece)
+            window = torch.empty(whole.shape, dtype=torch.float32, device=self.device)
+            yield window.copy_(values).view(-1)
+            return
         for first in range(0, size, _CHUNK):
             count = min(_CHUNK, size - first)
             own_count = count if self._ranks.leads else 0
@@ -116,48 +134,56 @@ class Parameters:
             self.read([[(name, first, 0, count)]], window)
             yield window
 
-    def _declare(self) -> tuple[list[Shard], list[Part], list[Slot]]:
-        found = [(shard, slot) for slot in self._slots for shard in self._names.shards(slot)]
-        parts = [
-            Part(each.name, tuple(each.shape), slot.kind, each.values.dtype, each.box, each.master)
-            for each, slot in found
-        ]
-        return [shard for shard, _ in found], parts, [slot for _, slot in found]
+    def _find(self) -> list[tuple[Shard, Slot]]:
+        return [(shard, slot) for slot in self._slots for shard in self._names.shards(slot)]
 
     def _pieces(self, slices: Slices, writes: bool) -> Iterator[tuple[int, str, Piece, int]]:
         """Yields the pieces that may concern this rank, each with its window's rank and place."""
         for rank, each in enumerate(slices):
+            is_own = rank == self._ranks.rank
             for name, first, at, count in each:
-                spans = self._spans.get(name, ())
-                if rank == self._ranks.rank or any(
-                    span.start < first + count and first < span.stop for span in spans
+                if is_own or any(
+                    span.start < first + count and first < span.stop
+                    for span in self._spans.get(name, ())
                 ):
                     for piece in self.catalog.pieces(name, first, count, writes):
                         yield rank, name, piece, at
 
     def _values(self, number: int, piece: Piece) -> torch.Tensor:
-        index = piece.box.within(self._parts[number].box)
-        values = self.shards[number].values[index]
+        values = self._within(self.shards[number].values, number, piece)
         if number not in self._written:
             return values
         values = values.to(self.device, torch.float32)
-        return torch.where(values.isinf(), self._written[number][index], values)
+        written = self._within(self._written[number], number, piece)
+        return torch.where(values.isinf(), written, values)
+
+    def _within(self, values: torch.Tensor, number: int, piece: Piece) -> torch.Tensor:
+        """Returns the piece's view in values that have the box of this rank's shard `number`."""
+        box = self._parts[number].box
+        return values if piece.box == box else values[piece.box.within(box)]
 
     def _store(
         self, numbers: list[int], piece: Piece, keep: float | None, given: torch.Tensor
     ) -> None:
         for number in numbers:
-            index = piece.box.within(self._parts[number].box)
-            target, values = self.shards[number].values[index], given
+            target, values = self._within(self.shards[number].values, number, piece), given
             if keep is not None:
                 values = target.to(values, copy=True).mul_(keep).add_(values)
             if number in self._written:
-                self._written[number][index] = values
+                self._within(self._written[number], number, piece).copy_(values)
                 values = torch.where(target.isinf(), target, values.to(target))
             overwrite(target, values)
 
 
+def _declare(found: list[tuple[Shard, Slot]]) -> tuple[list[Shard], list[Part], list[Slot]]:
+    parts = [
+        Part(each.name, tuple(each.shape), slot.kind, each.values.dtype, each.box, each.master)
+        for each, slot in found
+    ]
+    return [shard for shard, _ in found], parts, [slot for _, slot in found]
+
+
 def _place(window: torch.Tensor, at: int, piece: Piece) -> torch.Tensor:
     """Returns the view of a piece in a window whose slice begins at `at`."""
-    run = window[at + piece.start :][: piece.run.volume].view(piece.run.size)
-    return run[piece.box.within(piece.run)]
+    offset = window.storage_offset() + at + piece.start
+    return window.as_strided(piece.box.size, piece.strides, offset)

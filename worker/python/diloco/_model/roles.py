@@ -9,6 +9,7 @@ those of whole tensors, and a pipeline's stages share what they know, so any lay
 
 import contextlib
 import dis
+import functools
 import inspect
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
@@ -18,13 +19,12 @@ import torch
 from torch import nn
 
 from .._base.ranks import Ranks
-from .tensors import Selection, Stages, identity
+from .tensors import TABLES, Selection, Stages, identity
 
 ShapeOf = Callable[[torch.Tensor], tuple[int, ...]]
 
 _PRODUCTS = {"linear", "matmul", "mm", "addmm", "@"}
 _TRANSPOSES = {"linear", "T", "t", "mT", "transpose"}
-_TABLES = (nn.Embedding, nn.EmbeddingBag)
 # The matrices that these modules hold themselves are all hidden.
 _MIXERS = (nn.MultiheadAttention, nn.RNNBase, nn.RNNCellBase)
 
@@ -37,6 +37,18 @@ class _Layer:
     inputs: int
     outputs: int
     weights: list[torch.Tensor]
+
+
+@dataclass(frozen=True)
+class _Parent:
+    """What the layers inside a module ask about it."""
+
+    layers: Counter[tuple[int, int]]  # These are the layers at any depth, by inputs and outputs.
+    frozen: set[tuple[int, int]]  # These are the widths of the frozen ones.
+    experts: dict[nn.Module, set[int]]  # These are the numbers of experts in each child.
+    sizes: Counter[int]  # It counts those numbers, and the module's own stacks of matrices.
+    has_table: bool
+    before_reader: set[nn.Module]  # In a Sequential, a later child takes these children's output.
 
 
 def hidden_weights(selection: Selection, ranks: Ranks) -> set[Hashable]:
@@ -56,7 +68,9 @@ def hidden_weights(selection: Selection, ranks: Ranks) -> set[Hashable]:
 
 def _declared_parts(module: nn.Module) -> list[nn.Module]:
     """Returns a table itself, the head of a transformers model, or a PEFT layer's adapters."""
-    parts: list[object] = [module] if isinstance(module, _TABLES) else []
+    parts: list[object] = [module] if isinstance(module, TABLES) else []
+    if type(module) is nn.Linear:  # Asking a module for what it lacks is slow.
+        return []
     if get_head := getattr(module, "get_output_embeddings", None):
         # A wrapper may pass the call on to a model that has no head.
         with contextlib.suppress(AttributeError, NotImplementedError):
@@ -66,7 +80,9 @@ def _declared_parts(module: nn.Module) -> list[nn.Module]:
 
 
 def _parameters(module: nn.Module, recurse: bool = False) -> list[nn.Parameter]:
-    return [each for each in module.parameters(recurse) if not nn.parameter.is_lazy(each)]
+    own = (each for each in module._parameters.values() if each is not None)
+    found = module.parameters() if recurse and module._modules else {id(p): p for p in own}.values()
+    return [each for each in found if not nn.parameter.is_lazy(each)]
 
 
 def _as_layer(module: nn.Module, shape_of: ShapeOf) -> _Layer | None:
@@ -104,18 +120,14 @@ class _Structure:
 
     def __init__(self, selection: Selection, ranks: Ranks) -> None:
         modules = list(selection.modules())
-        slots = [slot for slot in selection.slots() if not nn.parameter.is_lazy(slot.held)]
+        slots = [slot for slot in selection.first_slots if not nn.parameter.is_lazy(slot.held)]
         shapes = {id(slot.held): selection.whole_shape(slot) for slot in slots}
-        self._shape_of: ShapeOf = lambda tensor: shapes.get(id(tensor), tuple(tensor.shape))
+        self._shape_of: ShapeOf = lambda tensor: shapes.get(id(tensor)) or tuple(tensor.shape)
         candidates = (_as_layer(module, self._shape_of) for _, module in modules)
         self.layers = {layer.module: layer for layer in candidates if layer}
         self._parents = {child: module for _, module in modules for child in module.children()}
-        # Each layer asks these of its parent, which may have thousands of children.
-        self._layers_in = {
-            m: [self.layers[each] for each in m.modules() if each in self.layers]
-            for _, m in modules
-        }
-        self._experts_in = {m: self._experts_among_children(m) for _, m in modules}
+        # Each layer asks about its parent, which may have thousands of children.
+        self._around = functools.cache(self._survey)
         # The roots are the model and its wrappers.
         self._roots = {module for prefix, module in modules if not prefix}
         # A module's path is its prefix in the run, where shards= may have renamed its tensors.
@@ -125,7 +137,7 @@ class _Structure:
                 renamed[slot.owner] = min(names)
         paths = [(m, tuple(renamed.get(m, prefix).split(".")[:-1])) for prefix, m in modules]
         self._paths = dict(paths)
-        tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, _TABLES)}
+        tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, TABLES)}
         self._tables: set[tuple[int, int]] = set().union(*ranks.collect(tables))
         all_widths = [(path, self._input_widths(module)) for module, path in paths]
         own = {path: widths for path, widths in all_widths if widths}
@@ -136,6 +148,22 @@ class _Structure:
 
     def is_hidden(self, layer: _Layer) -> bool:
         return not (self._is_router(layer) or self._is_factor(layer) or self._is_head(layer))
+
+    def _survey(self, module: nn.Module) -> _Parent:
+        layers = [self.layers[each] for each in module.modules() if each in self.layers]
+        frozen = [each for each in layers if not any(w.requires_grad for w in each.weights)]
+        experts = {child: self._expert_counts(child) for child in module.children()}
+        sequence = list(module) if isinstance(module, nn.Sequential) else []
+        while sequence and not any(map(self._input_widths, sequence.pop().modules())):
+            pass
+        return _Parent(
+            Counter((each.inputs, each.outputs) for each in layers),
+            {(each.inputs, each.outputs) for each in frozen},
+            experts,
+            Counter(n for each in (self._stack_sizes(module), *experts.values()) for n in each),
+            any(isinstance(child, TABLES) for child in module.children()),
+            set(sequence),
+        )
 
     def _input_widths(self, module: nn.Module) -> list[int]:
         if layer := self.layers.get(module):
@@ -153,12 +181,11 @@ class _Structure:
     def _is_router(self, layer: _Layer) -> bool:
         """Whether the layer has one output for each expert beside it."""
         ancestors = list(self._ancestors(layer.module))
-        for parent in ancestors:
-            beside = [n for child, n in self._experts_in[parent].items() if child not in ancestors]
-            counts = self._stack_sizes(parent).union(*beside)
-            if layer.outputs in counts:
+        for parent in map(self._around, ancestors):
+            above = sum(layer.outputs in parent.experts.get(each, ()) for each in ancestors)
+            if parent.sizes[layer.outputs] > above:
                 return True
-            if len(self._layers_in[parent]) > 1:
+            if parent.layers.total() > 1:
                 break
         return False
 
@@ -167,17 +194,13 @@ class _Structure:
         parent = self._parents.get(layer.module)
         if isinstance(parent, nn.Sequential):
             parent = self._parents.get(parent)
-        near = self._layers_in[parent] if parent is not None else []
-        rank = min(layer.inputs, layer.outputs)
-        for base in near:
-            if rank >= min(base.inputs, base.outputs):
-                continue
-            pair = {(base.inputs, rank), (rank, base.outputs)}
-            if (
-                (layer.inputs, layer.outputs) in pair
-                and not any(weight.requires_grad for weight in base.weights)
-                and pair <= {(each.inputs, each.outputs) for each in near}
-            ):
+        if parent is None:
+            return False
+        near, own = self._around(parent), (layer.inputs, layer.outputs)
+        rank = min(own)
+        for inputs, outputs in near.frozen:
+            pair = {(inputs, rank), (rank, outputs)}
+            if rank < min(inputs, outputs) and own in pair and pair <= near.layers.keys():
                 return True
         return False
 
@@ -189,8 +212,7 @@ class _Structure:
             parent = self._parents[module]
             if not isinstance(parent, nn.Sequential):
                 break
-            later = list(parent)[list(parent).index(module) + 1 :]
-            if any(self._input_widths(each) for child in later for each in child.modules()):
+            if module in self._around(parent).before_reader:
                 return False
             if self._pipeline and self._continues_in_another_stage(layer, parent):
                 return False
@@ -203,7 +225,7 @@ class _Structure:
         if layer.inputs == layer.outputs:  # A square layer does not read its own output.
             readers -= 1
         # A vocabulary may happen to be as large as some layer is wide.
-        beside_tables = parent in self._roots or _has_table(parent)
+        beside_tables = parent in self._roots or self._around(parent).has_table
         return not readers or (beside_tables and (layer.inputs, layer.outputs) in self._tables)
 
     def _continues_in_another_stage(self, layer: _Layer, sequence: nn.Module) -> bool:
@@ -226,32 +248,24 @@ class _Structure:
 
         That holds for fused projections, and for the keys and values of grouped-query attention.
         """
-        if parent in self._roots or _has_table(parent):
+        if parent in self._roots or self._around(parent).has_table:
             return False
-        others = [each for each in self._layers_in[parent] if each is not layer]
-        parallel = [each.outputs for each in others if each.inputs == layer.inputs]
-        widths = [each.inputs for each in others if each.outputs == layer.inputs]
+        others = self._around(parent).layers - Counter([(layer.inputs, layer.outputs)])
+        parallel = {outputs for inputs, outputs in others if inputs == layer.inputs}
+        widths = {inputs: n for (inputs, outputs), n in others.items() if outputs == layer.inputs}
         if layer.outputs in parallel and any(width in parallel for width in widths):
-            return len(others) > 2  # Queries, keys, values and their output make four.
+            return others.total() > 2  # Queries, keys, values and their output make four.
         if any(layer.outputs in (2 * width, 3 * width) for width in widths):
             return True
         # Fused grouped-query attention has a square output projection and nothing else.
-        return widths == [layer.inputs] and layer.inputs < layer.outputs < 3 * layer.inputs
-
-    def _experts_among_children(self, module: nn.Module) -> dict[nn.Module, set[int]]:
-        counts = {child: self._expert_counts(child) for child in module.children()}
-        return {child: each for child, each in counts.items() if each}
+        return widths == {layer.inputs: 1} and layer.inputs < layer.outputs < 3 * layer.inputs
 
     def _expert_counts(self, module: nn.Module) -> set[int]:
         """Returns the size of a collection of modules, or of each stack of matrices in a module."""
-        if isinstance(module, nn.ModuleList | nn.ModuleDict):
+        if isinstance(module, (nn.ModuleList, nn.ModuleDict)):
             alike = len({type(child) for child in module.children()}) == 1
             return {len(module)} if alike else set()
         return set() if isinstance(module, nn.modules.conv._ConvNd) else self._stack_sizes(module)
 
     def _stack_sizes(self, module: nn.Module) -> set[int]:
         return {shape[0] for shape in map(self._shape_of, _parameters(module)) if len(shape) == 3}
-
-
-def _has_table(module: nn.Module) -> bool:
-    return any(isinstance(child, _TABLES) for child in module.children())

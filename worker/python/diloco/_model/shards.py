@@ -193,7 +193,7 @@ def _with_local_slices(runs: list[range]) -> Iterator[tuple[range, slice]]:
 
 def real_shards(shard: Shard) -> list[Shard]:
     """Splits a complex shard in two, because the run stores the parts in a last dimension."""
-    if not shard.values.is_complex():
+    if not shard.values.dtype.is_complex:
         return [shard]
     shape = (*shard.shape, 2)
     return [
@@ -207,5 +207,8 @@ def overwrite(target: torch.Tensor, values: torch.Tensor) -> None:
     if 0 in target.stride():  # An expanded dimension has one element in memory.
         index = tuple(slice(None if stride else 1) for stride in target.stride())
         target, values = target[index], values[index]
+    if target.is_inference() == torch.is_inference_mode_enabled():
+        target.copy_(values)  # Entering the mode costs more than a small copy.
+        return
     with torch.inference_mode(target.is_inference()):
         target.copy_(values)

@@ -6,11 +6,11 @@ are small tests on tensors that the whole package uses.
 """
 
 import contextlib
+import math
 import weakref
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import cast
+from typing import Any, NamedTuple
 
 import torch
 from torch import nn
@@ -27,6 +27,8 @@ Exclude = Excluded | Iterable[Excluded]
 FLOATS = (torch.float32, torch.bfloat16, torch.float16, torch.float64)
 _DTYPES = (*FLOATS, torch.complex64, torch.complex128, torch.complex32)
 _INTEGERS = (torch.bool, torch.uint8, torch.int8, torch.int16, torch.int32, torch.int64)
+TABLES = (nn.Embedding, nn.EmbeddingBag)
+_PLAIN = (torch.Tensor, nn.Parameter)
 _WRAPPED = ("_orig_mod", "_checkpoint_wrapped_module")
 
 # Whether a buffer was unset when it was first seen. An observer's soon gets values, but a model
@@ -36,6 +38,9 @@ _unset: weakref.WeakKeyDictionary[nn.Module, dict[str, bool]] = weakref.WeakKeyD
 
 class Stages(nn.ModuleList):
     """The pipeline stages of one rank. Their tensors keep their own names."""
+
+
+_WRAPPERS = (nn.DataParallel, nn.parallel.DistributedDataParallel, Stages)
 
 
 def as_module(model: Model) -> nn.Module:
@@ -48,8 +53,7 @@ def as_module(model: Model) -> nn.Module:
     return model if isinstance(model, nn.Module) else Stages(model)
 
 
-@dataclass(frozen=True)
-class Slot:
+class Slot(NamedTuple):
     """The place of a parameter or a persistent buffer in the model.
 
     `kind` is "parameter", "embedding" or "buffer".
@@ -62,8 +66,14 @@ class Slot:
 
     @property
     def held(self) -> torch.Tensor:
-        # Looked up each time, because a forward pass may assign a new buffer.
-        return cast(torch.Tensor, getattr(self.owner, self.attribute, None))
+        # Looked up each time, because a forward pass may assign a new buffer. A module's getattr is
+        # far slower than its tables.
+        _, kind, owner, attribute = self
+        own: Any = owner._buffers if kind == "buffer" else owner._parameters
+        if attribute not in own:  # Pruning, for example, leaves a plain attribute.
+            own = {attribute: getattr(owner, attribute, None)}
+        tensor: torch.Tensor = own[attribute]
+        return tensor
 
     @property
     def tensor(self) -> torch.Tensor:
@@ -71,7 +81,7 @@ class Slot:
 
     @property
     def is_fsdp(self) -> bool:
-        return self.kind != "buffer" and hasattr(self.owner, "_is_fsdp_managed_module")
+        return self.kind != "buffer" and "_is_fsdp_managed_module" in vars(self.owner)
 
 
 class Names:
@@ -83,6 +93,8 @@ class Names:
         self.model = model
         self.declare = declare
         self._hidden: dict[tuple[type, str], bool] = {}
+        # A plain tensor keeps its shards until it moves.
+        self._plain: dict[str, tuple[Hashable, list[Shard]]] = {}
         reshard(model)
 
     def modules(self) -> Iterator[tuple[str, nn.Module]]:
@@ -96,15 +108,26 @@ class Names:
 
     def shards(self, slot: Slot) -> list[Shard]:
         """The parts of the run's tensors that this rank holds in a slot, as real numbers."""
+        tensor = slot.held
+        if self.declare or type(tensor) not in _PLAIN or tensor.layout != torch.strided:
+            return self._find_shards(slot)
+        place = id(tensor), tensor.data_ptr(), tensor.dtype, tensor.shape, tensor.stride()
+        known = self._plain.get(slot.name)
+        if known is None or known[0] != place:
+            known = self._plain[slot.name] = place, self._find_shards(slot)
+        return known[1]
+
+    def _find_shards(self, slot: Slot) -> list[Shard]:
         shards = self.declared(slot)
         if shards is None:
             shards = own_shards(slot.name, slot.held, slot.is_fsdp)
         return [each for shard in shards for each in real_shards(shard)]
 
     def declared(self, slot: Slot) -> list[Shard] | None:
-        if self.declare and slot.held.dtype in _DTYPES:
-            return declared_shards(self.declare, slot.name, slot.held)
-        if not self.declare and (hasattr(slot.held, "ds_id") or hasattr(slot.held, "_hp_mapping")):
+        tensor = slot.held
+        if self.declare and tensor.dtype in _DTYPES:
+            return declared_shards(self.declare, slot.name, tensor)
+        if not self.declare and (hasattr(tensor, "ds_id") or hasattr(tensor, "_hp_mapping")):
             raise DilocoError(
                 f"DeepSpeed has partitioned {slot.name} or its master weights; use "
                 "diloco.deepspeed.Worker, and elsewhere pass shards=diloco.deepspeed.shards(engine)"
@@ -112,11 +135,11 @@ class Names:
         return None
 
     def run_names(self, slot: Slot) -> set[str]:
-        shards = self.declared(slot)
+        shards = self.declared(slot) if self.declare else None
         return {slot.name} if shards is None else {shard.name for shard in shards}
 
     def whole_shape(self, slot: Slot) -> tuple[int, ...]:
-        shards = self.declared(slot)
+        shards = self.declared(slot) if self.declare else None
         return tuple(shards[0].shape if shards else slot.held.shape)
 
     def _modules(self, module: nn.Module, prefix: str) -> Iterator[tuple[str, nn.Module]]:
@@ -125,20 +148,18 @@ class Names:
                 "FullyShardedDataParallel flattens parameters; use fully_shard (FSDP2)"
             )
         yield prefix, module
+        if not module._modules:
+            return
+        is_wrapper = isinstance(module, _WRAPPERS)
+        is_usual = type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks
         for name, child in module.named_children():
-            hidden = name in _WRAPPED or self._hides(module, name, child)
+            # A wrapper leaves the child's name out of its state_dict().
+            hidden = is_wrapper or name in _WRAPPED
+            hidden = hidden or (not is_usual and self._state_dict_omits(module, name, child))
             yield from self._modules(child, prefix if hidden else f"{prefix}{name}.")
-
-    def _hides(self, module: nn.Module, name: str, child: nn.Module) -> bool:
-        """Whether `module` is a wrapper, which leaves `name` out of its state_dict()."""
-        if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel | Stages):
-            return True
-        return self._state_dict_omits(module, name, child)
 
     def _state_dict_omits(self, module: nn.Module, name: str, child: nn.Module) -> bool:
         """Recognises a wrapper of another library, by the names in its state_dict()."""
-        if type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks:
-            return False
         key = type(module), name
         if key not in self._hidden:
             self._hidden[key] = False
@@ -163,20 +184,25 @@ class Selection(Names):
     ) -> None:
         super().__init__(model, declare)
         self._exclude = exclusions(exclude)
-        slots = list(self.slots())
+        slots = self.first_slots = list(self.slots())  # The model may change later.
         self.excluded_ids = self.find_excluded(slots)
-        self.excluded = [slot for slot in slots if id(slot.held) in self.excluded_ids]
-        slots = [slot for slot in slots if id(slot.held) not in self.excluded_ids]
+        self.excluded: list[Slot] = []
         found: dict[Hashable, Slot] = {}
-        for slot in filter(self._is_synced, slots):
-            found.setdefault(identity(slot.held), slot)
+        others = []
+        for slot in slots:
+            if id(slot.held) in self.excluded_ids:
+                self.excluded.append(slot)
+            elif self._is_synced(slot):
+                found.setdefault(identity(slot.held), slot)
+            else:
+                others.append(slot)
         self.synced = list(found.values())
         self.frozen = [
             slot
-            for slot in slots
+            for slot in others
             if slot.kind != "buffer" and has_values(slot.held) and identity(slot.held) not in found
         ]
-        self.integers = [slot for slot in slots if has_integers(slot.held)]
+        self.integers = [slot for slot in others if has_integers(slot.held)]
 
     def find_excluded(self, slots: list[Slot]) -> set[int]:
         ids: set[int] = set()
@@ -190,7 +216,7 @@ class Selection(Names):
         return ids
 
     def unmatched_exclusions(self) -> set[str]:
-        names = [slot.name for slot in self.slots()]
+        names = [slot.name for slot in self.first_slots]
         patterns = [item for item in self._exclude if isinstance(item, str)]
         return {each for each in patterns if not any(matches(name, each) for name in names)}
 
@@ -210,7 +236,10 @@ class Selection(Names):
             )
         if tensor.layout != torch.strided:
             raise DilocoError(f"{name} is sparse; make it dense, or name it in exclude=")
-        return not (slot.kind == "buffer" and _is_unset(slot)) and 0 not in self.whole_shape(slot)
+        if slot.kind == "buffer" and _is_unset(slot):
+            return False
+        shards = self.declared(slot)
+        return 0 not in (shards[0].shape if shards else tensor.shape)
 
 
 def exclusions(exclude: Exclude) -> list[Excluded]:
@@ -233,7 +262,7 @@ def listed_names(names: list[str]) -> str:
 def has_values(tensor: torch.Tensor) -> bool:
     """Whether the tensor holds plain floats. Only their own library can read quantised weights."""
     kind = type(tensor)
-    plain = kind in (torch.Tensor, nn.Parameter, DTensor) or (
+    plain = kind in (*_PLAIN, DTensor) or (
         issubclass(kind, nn.Parameter)
         and kind.__torch_function__ is nn.Parameter.__torch_function__
         and kind.__torch_dispatch__ is nn.Parameter.__torch_dispatch__
@@ -244,8 +273,8 @@ def has_values(tensor: torch.Tensor) -> bool:
 
 
 def has_integers(tensor: torch.Tensor) -> bool:
-    is_dense = type(tensor) in (torch.Tensor, nn.Parameter) and tensor.layout == torch.strided
-    return is_dense and tensor.dtype in _INTEGERS and not tensor.is_meta
+    has_dtype = type(tensor) in _PLAIN and tensor.dtype in _INTEGERS
+    return has_dtype and tensor.layout == torch.strided and not tensor.is_meta
 
 
 def stored_part(tensor: torch.Tensor) -> torch.Tensor:
@@ -264,8 +293,13 @@ def reshard(model: nn.Module) -> None:
             module.reshard()
 
 
+def has_finite_sum(tensor: torch.Tensor) -> bool:
+    """A quick proof that all values are finite. The sum of finite values may still overflow."""
+    return tensor.dtype in FLOATS and math.isfinite(tensor.sum().item())
+
+
 def check_finite(name: str, tensor: torch.Tensor) -> None:
-    if not tensor.isfinite().all():
+    if not (has_finite_sum(tensor) or tensor.isfinite().all()):
         raise DilocoError(
             f"{name} is not finite: it has a NaN or an infinity. If training has diverged, check "
             "the data and the learning rate. If the value is intended, use a finite one such as "
@@ -275,7 +309,7 @@ def check_finite(name: str, tensor: torch.Tensor) -> None:
 
 def identity(tensor: torch.Tensor) -> Hashable:
     """Returns a key that is equal for tied tensors, even `a.data = b.data` or `Parameter(b.T)`."""
-    if type(tensor) not in (torch.Tensor, nn.Parameter) or tensor.layout != torch.strided:
+    if type(tensor) not in _PLAIN or tensor.layout != torch.strided:
         return id(tensor)
     if not tensor.numel():  # ZeRO 3 leaves every parameter empty.
         return id(tensor)
@@ -301,7 +335,7 @@ def _is_unset(buffer: Slot) -> bool:
 
 
 def _own_slots(prefix: str, module: nn.Module) -> Iterator[Slot]:
-    kind = "embedding" if isinstance(module, nn.Embedding | nn.EmbeddingBag) else "parameter"
+    kind = "embedding" if isinstance(module, TABLES) else "parameter"
     for name, parameter in module._parameters.items():
         if parameter is not None:
             yield Slot(prefix + name, kind, module, name)

@@ -27,7 +27,7 @@ class LocalState:
     ) -> None:
         """`stepped` names the optimisers' tensors, of which some may be outside the model."""
         self._entries = entries
-        slots = [s for s in selection.slots() if entries.treatments[s.name] != "synchronised"]
+        slots = [s for s in selection.first_slots if entries.treatments[s.name] != "synchronised"]
         self._slots: dict[str, Slot] = {slot.name: slot for slot in slots if _is_kept(slot.held)}
         # `OptimizerState.named` begins the name of a tensor outside the model with @ or #.
         self._outside = {

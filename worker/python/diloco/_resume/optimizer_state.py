@@ -39,12 +39,13 @@ class OptimizerState:
 
     def __init__(self, selection: Selection, optimizers: Optimizers, ranks: Ranks) -> None:
         self._selection = selection
+        self._addresses: list[tuple[int, int, int]] | None = None
+        self._known_boxes: dict[int, list[str]] = {}
         self.members = [_state_holder(member) for member in optimizers.members]
         is_sharded = self.members != optimizers.members or any(
             isinstance(tensor, DTensor) for tensor in optimizers.tensors()
         )
-        boxes = self._boxes()
-        layout = zlib.crc32(repr([boxes[id(each)] for each in self.named().values()]).encode())
+        layout = zlib.crc32(repr([*self._boxes().values()]).encode())
         reports = ranks.collect((is_sharded, layout))
         self.is_sharded = is_sharded or len(set(reports)) > 1
         self._first = {id(group): _plain_values(group) for group in self._groups()}
@@ -162,8 +163,13 @@ class OptimizerState:
     def _boxes(self) -> dict[int, list[str]]:
         """Lists the parts of the model in each of the optimisers' tensors, by the tensor's id.
 
-        The parts are found by their addresses, because one flat tensor may hold many.
+        The parts are found by their addresses, because one flat tensor may hold many. They are
+        searched again only if a tensor of the optimisers is new or has moved.
         """
+        tensors = [tensor for group in self._groups() for tensor in group["params"]]
+        addresses = [(id(tensor), *_memory(tensor)) for tensor in tensors]
+        if addresses == self._addresses:
+            return self._known_boxes
         slots = {id(s.held): s for s in self._selection.slots() if has_values(s.held)}
         parts = sorted(
             (shard.values.data_ptr(), f"{shard.name}{shard.box}")
@@ -172,11 +178,11 @@ class OptimizerState:
             if shard.values.numel()
         )
         boxes = {}
-        for tensor in self.named().values():
-            local = local_part(tensor)
-            start, size = (local.data_ptr(), local.nbytes) if has_values(local) else (0, 0)
-            first, end = (bisect.bisect_left(parts, (at, "")) for at in (start, start + size))
-            boxes[id(tensor)] = [f"{text} at {at - start}" for at, text in parts[first:end]]
+        starts = [at for at, _ in parts]
+        for key, start, size in addresses:
+            first, end = bisect.bisect_left(starts, start), bisect.bisect_left(starts, start + size)
+            boxes[key] = [f"{text} at {at - start}" for at, text in parts[first:end]]
+        self._addresses, self._known_boxes = addresses, boxes
         return boxes
 
     def _groups(self) -> list[dict[str, Any]]:
@@ -256,6 +262,12 @@ def _numbered(optimizer: Optimizer) -> Iterable[tuple[int, torch.Tensor]]:
     """Returns each parameter with the number of its group, in the order of state_dict()."""
     groups = enumerate(optimizer.param_groups)
     return [(number, tensor) for number, group in groups for tensor in group["params"]]
+
+
+def _memory(tensor: torch.Tensor) -> tuple[int, int]:
+    """Returns the address and the size of this rank's part."""
+    local = local_part(tensor)
+    return (local.data_ptr(), local.nbytes) if has_values(local) else (0, 0)
 
 
 def _described(tensor: torch.Tensor) -> str:

@@ -10,6 +10,7 @@ one if it comes before the first step, replaces most of the values or brings ear
 """
 
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 import numpy as np
 import torch
@@ -20,6 +21,8 @@ from .._model.optimizers import Optimizers
 from .._model.samples import Values, on_host, sample
 from .._model.select import Selected
 from .._model.tensors import Slot, has_values, listed, local_part
+
+T = TypeVar("T")
 
 _FIRST_STEPS = 4
 _WATCHED_AT_FIRST = 256
@@ -105,20 +108,20 @@ class Drift:
     def __init__(self, selected: Selected, optimizers: Optimizers) -> None:
         self._optimizers = optimizers
         stepped = set(map(id, optimizers.last_tensors()))
-        tracks = [
-            _Track(slot, shard.values, is_master=True)
+        tensors = [
+            (slot, shard.values, True)
             for shard, slot in zip(selected.synced.shards, selected.synced.owners, strict=True)
             if shard.master and shard.values.numel()
         ] or [
-            _Track(slot, slot.held)
+            (slot, slot.held, False)
             for slot in selected.selection.synced
             if slot.kind != "buffer" and has_values(slot.held) and local_part(slot.held).numel()
-            if getattr(slot.owner, "max_norm", None) is None  # Its forward pass rescales rows.
+            if vars(slot.owner).get("max_norm") is None  # Its forward pass rescales rows.
         ]
         # Another optimiser's steps would look like changes in a gap.
-        own = [track for track in tracks if track.is_master or id(track.tensor) in stepped]
+        own = [(slot, t, master) for slot, t, master in tensors if master or id(t) in stepped]
         self._owns = bool(own)
-        self._tracks = _spread(own or tracks, _WATCHED_AT_FIRST)
+        self._tracks = [_Track(*each) for each in _spread(own or tensors, _WATCHED_AT_FIRST)]
         self._steps = 0
         self._saw_gradient = False
         self._saw_rate = False
@@ -314,7 +317,7 @@ def _has_most_matrices(some: list[_Track], tracks: list[_Track]) -> bool:
     return not matrices or 2 * sum(track in some for track in matrices) > len(matrices)
 
 
-def _spread(tracks: list[_Track], count: int) -> list[_Track]:
+def _spread(tracks: list[T], count: int) -> list[T]:
     """Returns at most `count` tracks, evenly spaced from the first to the last."""
     if len(tracks) <= count:
         return tracks

@@ -29,7 +29,7 @@ class Membership:
         self._unsynced = {slot.name: sample(slot.held) for slot in selection.frozen}
         # With `shards=`, a later rank may step a partition that has only padding.
         self._may_have_padding = selection.declare is not None and not leads
-        self._names = {slot.name for slot in selection.slots()}
+        self._names = {slot.name for slot in selection.first_slots}
 
     def check(self) -> None:
         if any("train_mode" in group for group in self._optimizers.groups()):
@@ -46,8 +46,9 @@ class Membership:
             )
         stepped = {id(tensor): tensor for tensor in self._optimizers.tensors()}
         excluded = self._selection.excluded_ids | self._selection.find_excluded(slots)
-        self._check_unsynced([slot for slot in slots if id(slot.held) not in excluded], stepped)
-        self._check_new_buffers([slot for slot in slots if id(slot.held) not in excluded])
+        included = [slot for slot in slots if id(slot.held) not in excluded] if excluded else slots
+        self._check_unsynced(included, stepped)
+        self._check_new_buffers(included)
         outside = [
             tensor
             for key, tensor in stepped.items()

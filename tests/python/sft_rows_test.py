@@ -17,9 +17,12 @@ import torch
 from support import Run, harness
 
 from diloco.sft import __main__ as sft
+from diloco.sft import check
 from diloco.sft.cache import close_downloads
+from diloco.sft.files import Decoder
 
 import sft_support
+import tokenizers
 import transformers
 from examples_test import run_example
 from sft_support import Case, chat, serve, start_run, tiny, without_overlap, write_rows
@@ -68,6 +71,59 @@ class Rows(Case):
         for flags in ("--dataset_streaming", "--packing --packing_strategy wrapped"):
             rows = self.prepared(f"--dataset_name utf-8.txt {flags}").train_dataset
             self.assertEqual(self.texts(rows), wanted)
+
+    def test_a_long_line_is_read_in_parts_and_keeps_its_tokens(self) -> None:
+        words = " ".join(BOOK.split())
+        inner = tokenizers.SentencePieceBPETokenizer()
+        inner.train_from_iterator([words], vocab_size=60, special_tokens=["<unk>"])
+        tokenizer = transformers.PreTrainedTokenizerFast(tokenizer_object=inner, eos_token="<end>")
+        tokenizer.save_pretrained("base")
+        self.enterContext(mock.patch.multiple("diloco.sft.files", _LONG_LINE=200, _PART=50))
+        self.enterContext(mock.patch("diloco.sft.text._PIECE_CHARACTERS", 50))
+        # Without spaces, a cut may fall inside a token, and then only the text is the same.
+        for line, view in ((words, list), (words.replace(" ", ""), tokenizer.decode)):
+            Path("line.txt").write_text(line)
+            self.assertLessEqual(max(map(len, Decoder().lines("line.txt"))), 51)
+            rows = self.prepared("--dataset_name line.txt --max_length 4096").train_dataset
+            self.assertEqual(view(rows[0]["input_ids"]), view(tokenizer.encode(f"{line}\n<end>")))
+        Path("line.txt").write_text(f"{words}\xe9", "cp1252")
+        self.assertIn(f"1, character {len(words) + 1} ", self.refusal("--dataset_name line.txt"))
+
+    def test_a_restart_reuses_the_rows_until_a_file_or_a_setting_changes(self) -> None:
+        def cached() -> set[Path]:
+            return set(Path(self.home.path("cache")).rglob("*.arrow"))
+
+        flags = "--dataset_name rows.jsonl --test_split_size 0.1 --eval_strategy steps"
+        flags += " --dataset_num_proc 2"
+        for answer in "ab":  # The second file has the size and the time of the first.
+            write_rows("rows.jsonl", [chat(str(n), answer) for n in range(4)])
+            os.utime("rows.jsonl", (0, 0))
+            rows = self.prepared(flags).train_dataset
+            self.assertEqual({text[2] for text in self.texts(rows)}, {answer})
+        before = cached()
+        self.assertEqual(self.texts(self.prepared(flags).train_dataset), self.texts(rows))
+        self.assertEqual(cached(), before)
+        self.assertIn("--accept_rows cut", self.refusal(f"{flags} --max_length 3"))
+        tiny(self.home.path("base"), template=sft_support.TEMPLATE.replace(">", "?"))
+        self.assertEqual(self.texts(self.prepared(flags).train_dataset)[0][1], "?")
+
+    def test_the_calls_of_a_chat_are_checked_with_one_rendering(self) -> None:
+        template = sft_support.TEMPLATE.replace("\x04", "{{ turn.tool_calls }}\x04")
+        tokenizer = transformers.AutoTokenizer.from_pretrained(tiny("calls", template=template))
+        row = chat(*"qa" * 20)
+        for turn in row["messages"][1::2]:
+            turn["tool_calls"] = [{"function": {"name": "shell", "arguments": "{}"}}]
+        row["input_ids"] = row["labels"] = tokenizer.apply_chat_template(row["messages"]).input_ids
+        render = tokenizer.apply_chat_template
+        with mock.patch.object(tokenizer, "apply_chat_template", wraps=render) as rendered:
+            self.assertEqual(list(check._omissions(row, 1, tokenizer)), [])
+        rendered.assert_called_once()
+
+    def test_a_record_beyond_a_limit_is_named(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a"), chat("q", "a" * 200)])
+        for limit, place in ("files._MAX_RECORD", "line 2"), ("rows._MAX_ROW_CHARACTERS", "row 2"):
+            with mock.patch(f"diloco.sft.{limit}", 150):
+                self.assertRegex(self.refusal("--dataset_name rows.jsonl"), f"jsonl: .*{place} has")
 
     def test_other_users_cannot_reach_the_cached_rows(self) -> None:
         self.addCleanup(os.umask, os.umask(0o022))

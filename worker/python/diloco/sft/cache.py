@@ -1,20 +1,73 @@
-"""Keeps the copies that `datasets` makes of a site's rows from other users.
+"""Lets a restart reuse the work on a site's rows, and keeps those copies from other users.
 
-That library writes with the umask, and its cache may be shared, so the rows get a private directory
-in it. Tokenised rows are cached beside the rows that they come from.
+`datasets` writes with the umask, and its cache may be shared, so the rows get a private directory
+in it. Tokenised rows and the results of checks are cached beside the rows that they come from. The
+library's keys cover the tokenizer and the settings. `cache_key` adds the files and the software.
 """
 
 import contextlib
+import functools
+import hashlib
+import importlib
 import os
 import shutil
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 import huggingface_hub
-from datasets import config
+from datasets import Dataset, config
 from datasets.naming import camelcase_to_snakecase
 
 from .._base.private import close_to_others, private_directory
+
+STREAMED_ROWS = 100  # The checks read so many rows of a stream.
+_LIBRARIES = "datasets", "jinja2", "tokenizers", "transformers", "trl"
+_BYTES_PER_PROCESS = 2 << 20  # For fewer, starting a process costs more than it saves.
+_MAX_PROCESSES = 16
+
+
+def cache_key(*settings: object, files: Iterable[str] = ()) -> str:
+    """Changes with the settings, the files and the software. No copy keeps a file's ctime."""
+    found = {str(file): os.stat(file) for file in files}
+    stamps = [(file, s.st_size, s.st_mtime_ns, s.st_ctime_ns) for file, s in found.items()]
+    return hashlib.sha256(repr((settings, stamps, _software())).encode()).hexdigest()[:32]
+
+
+@functools.cache
+def _software() -> list[object]:
+    sources = b"".join(file.read_bytes() for file in sorted(Path(__file__).parent.glob("*.py")))
+    versions = [importlib.import_module(name).__version__ for name in _LIBRARIES]
+    return [hashlib.sha256(sources).hexdigest(), *versions]
+
+
+def processes(rows: Any, args: Any) -> int | None:
+    """Returns the `num_proc` for work on these rows whose result does not depend on it."""
+    given: int | None = args.dataset_num_proc
+    if given is not None or not isinstance(rows, Dataset):
+        return given
+    wanted = min(rows.data.nbytes // _BYTES_PER_PROCESS, len(rows), _MAX_PROCESSES)
+    count: int = min(wanted, len(os.sched_getaffinity(0)))
+    return count if count > 1 else None
+
+
+def for_each_row(rows: Any, args: Any, function: Callable[..., Any], *more: Any) -> list[Any]:
+    """Returns `function(row, number, *more)` for every row, or for the first rows of a stream.
+
+    One rank of each machine computes the results in parallel, and the other ranks and any restart
+    read them from the cache. Every rank must call this. All results must have one plain type.
+    """
+    if not isinstance(rows, Dataset):
+        return [function(row, n, *more) for n, row in enumerate(rows.take(STREAMED_ROWS), 1)]
+    with args.main_process_first():
+        results = rows.map(
+            lambda row, index: {"diloco_result": function(dict(row), index + 1, *more)},
+            with_indices=True,
+            remove_columns=rows.column_names,
+            num_proc=processes(rows, args),
+            desc="Checking rows",
+        )
+    return list(results.to_dict().get("diloco_result", ()))
 
 
 def use_private_cache(script: Any, mixture: Any) -> None:

@@ -8,8 +8,8 @@ import codecs
 import contextlib
 import csv
 import dataclasses
-import hashlib
 import io
+import itertools
 import json
 import os
 import re
@@ -24,6 +24,8 @@ from datasets.utils.file_utils import xopen
 
 from .._base.errors import DilocoError
 from .._base.log import logger
+from .._base.private import private_directory
+from .cache import cache_key
 
 _MAX_LISTED = 10
 _DATA_SUFFIXES = set(
@@ -42,7 +44,12 @@ _BYTE_ORDER_MARKS = {
 # The decoder puts a NUL where bytes are invalid. No text has one, so its record is malformed.
 _INVALID = "\0"
 codecs.register_error("diloco", lambda error: (_INVALID, getattr(error, "end")))  # noqa: B009
-csv.field_size_limit(2**31 - 1)
+_MAX_RECORD = 256 << 20  # A line of JSON Lines or a cell of a table has at most so many characters.
+csv.field_size_limit(_MAX_RECORD)
+_LONG_LINE = 256 << 10  # A text's line of so many characters is read in parts.
+_PART = 32 << 10
+# A part ends where tokenizers split in any case: before a space, or else before a punctuation mark.
+_CUTS = re.compile(r"(?<=\S) \S"), re.compile(r"(?<=\w)[,.;\u3001\u3002\uff0c]")
 
 
 def listed(items: Iterable[object]) -> str:
@@ -123,9 +130,42 @@ def unpacked(files: list[str]) -> list[str]:
     return [*manager.iter_files(manager.extract([*map(str, files)]))]
 
 
-def stamps(files: list[str]) -> str:
-    """Returns a text that changes when a file does, as a key for caches."""
-    return str([(str(file), os.stat(file).st_mtime_ns, os.stat(file).st_size) for file in files])
+def _parts(text: TextIO) -> Iterator[tuple[int, int, str]]:
+    """Yields each line's number, and its parts with their offsets. Only a long line has several."""
+    for number in itertools.count(1):
+        rest, start = text.readline(_LONG_LINE), 0
+        if not rest:
+            return
+        is_long = len(rest) == _LONG_LINE
+        while is_long and len(rest) > _PART:
+            found = (cut.search(rest, _PART // 2, _PART) for cut in _CUTS)
+            end = next((match.start() for match in found if match), _PART)
+            yield number, start, rest[:end]
+            start += end
+            rest = rest[end:] + ("" if rest.endswith("\n") else text.readline(end))
+        yield number, start, rest.removesuffix("\n") + "\n"
+
+
+def _records(file: str, text: TextIO, may_be_list: bool = False) -> Iterator[str]:
+    """Yields whole lines. A JSON list, which `datasets` reads at once, is the last of them."""
+    number = 1
+    try:
+        while line := text.readline(_MAX_RECORD + 1):
+            if may_be_list and line.lstrip().startswith("["):
+                line += text.read()
+            elif len(line) > _MAX_RECORD:
+                raise DilocoError(
+                    f"{file}: line {number} has over {_MAX_RECORD} characters; write each row on "
+                    "its own line, or give a long text as a .txt file"
+                )
+            may_be_list = may_be_list and line.isspace()
+            yield line
+            number += 1
+    except MemoryError:
+        raise DilocoError(
+            f"{file}: the record that begins on line {number} does not fit into the memory; "
+            "write each row on its own line"
+        ) from None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -136,28 +176,38 @@ class Decoder:
     skip_bad: bool = False
 
     def lines(self, file: str) -> Iterator[str]:
-        """Yields the valid lines of a plain text, each with one newline."""
-        with self._open(file, newline=None) as lines:
-            for number, line in enumerate(lines, 1):
-                if self._is_valid(file, f"line {number}", line):
-                    yield line.lstrip("\ufeff").removesuffix("\n") + "\n"
+        """Yields the valid lines of a plain text, each with one newline. A long one is in parts."""
+        with self._open(file, newline=None) as text:
+            for number, start, part in _parts(text):
+                if self._is_valid(file, f"line {number}", part, start):
+                    yield part if start else part.lstrip("\ufeff")
+                elif start and part.endswith("\n"):
+                    yield "\n"
+
+    def directory(self, files: list[str], builder: Any) -> Path:
+        """Returns the cache's directory for all that is made of the files as they are now."""
+        key = cache_key(self, builder.name, getattr(builder.config, "sep", None), files=files)
+        return private_directory(Path(datasets.config.HF_DATASETS_CACHE, f"diloco-{key}"))
 
     def as_utf8(self, files: list[str], builder: Any) -> list[str]:
         """Returns files that a builder of `datasets` for JSON, CSV or text reads rightly.
 
         They are the files themselves if all are valid UTF-8, and otherwise copies in the cache.
         """
+        directory = self.directory(files, builder)
+        if (directory / "valid").exists():
+            return files
         inner = unpacked(files)
         if not self.skip_bad and all(self._encoding_of(file) == "utf-8" for file in inner):
             with open(os.devnull, "w", encoding="utf-8") as nowhere:
                 for file in inner:
                     self._copy(file, builder, nowhere)
+            (directory / "valid").touch()
             return files
-        key = hashlib.sha256(f"{stamps(files)} {self} {builder.name}".encode()).hexdigest()[:32]
-        directory = Path(datasets.config.HF_DATASETS_CACHE, f"diloco-{key}")
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         copies = [directory / f"{number}.{builder.name}" for number in range(len(inner))]
         for file, copy in zip(inner, copies, strict=True):
+            if copy.exists() and not self.skip_bad:  # Every start reports what it skips.
+                continue
             # Every rank makes the copy, and `datasets` would rebuild its cache for a newer one.
             with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=directory) as partial:
                 self._copy(file, builder, partial)
@@ -179,9 +229,9 @@ class Decoder:
 
     def _json(self, file: str, text: TextIO) -> Iterator[str]:
         has_begun = False
-        for number, line in enumerate(text, 1):
+        for number, line in enumerate(_records(file, text, may_be_list=True), 1):
             if not has_begun and line.lstrip().startswith("["):
-                yield from self._json_list(file, line + text.read())
+                yield from self._json_list(file, line)
                 return
             has_begun = has_begun or not line.isspace()
             # A line that is only a part of a record cannot be skipped.
@@ -200,7 +250,7 @@ class Decoder:
                 yield line + "\n"
 
     def _table(self, file: str, text: TextIO, separator: str) -> Iterator[list[str]]:
-        reader = csv.reader(text, delimiter=separator, strict=True)
+        reader = csv.reader(_records(file, text), delimiter=separator, strict=True)
         header: list[str] = []
         try:
             for cells in reader:
@@ -231,11 +281,11 @@ class Decoder:
     def _open(self, file: str, newline: str | None) -> TextIO:
         return io.TextIOWrapper(xopen(file, "rb"), self._encoding_of(file), "diloco", newline)
 
-    def _is_valid(self, file: str, place: str, record: str) -> bool:
+    def _is_valid(self, file: str, place: str, record: str, start: int = 0) -> bool:
         if _INVALID not in record:
             return True
         self._reject(
-            f"{file}: {place}, character {record.index(_INVALID) + 1} is not valid "
+            f"{file}: {place}, character {start + record.index(_INVALID) + 1} is not valid "
             f"{self._encoding_of(file)} text",
             "give the file's encoding, as in --encoding cp1252 or --encoding utf-16-le",
         )

@@ -19,12 +19,12 @@ from .._adapters.frameworks import replaced
 from .._base.errors import DilocoError
 from .._base.log import logger
 from .._base.watchdog import notify
-from .cache import close_downloads
+from .cache import cache_key, close_downloads, for_each_row
 from .files import Decoder, check_files, listed
 from .text import EDGES, load_texts
 
 ROW_NUMBER = "diloco_row"  # This column keeps a row's place in its file through a split.
-STREAMED_ROWS = 100  # The checks read so many rows of a stream.
+_MAX_ROW_CHARACTERS = 32 << 20  # A tokenizer needs about 150 bytes of memory for each.
 # `datasets` knows neither the last two suffixes nor any in capitals.
 _FORMATS = {".json": "json", ".jsonl": "json", ".csv": "csv", ".parquet": "parquet", ".txt": "text"}
 _FORMATS |= {".text": "text", ".md": "text"}
@@ -62,6 +62,8 @@ def load_splits(
             found = _load(script, args, read, decoder, in_passages, legacy)
     except DilocoError:
         raise
+    except MemoryError:
+        raise DilocoError(f"{source} does not fit into the memory; split it into files") from None
     except Exception as error:  # Each format's reader has its own exceptions.
         if isinstance(error.__cause__, DilocoError):
             raise error.__cause__ from None
@@ -69,10 +71,13 @@ def load_splits(
     for name in read:
         if (first := next(iter(found.get(name, ())), None)) is None:
             raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
+        if isinstance(found[name], datasets.Dataset):  # The keys of all later steps follow from it.
+            found[name]._fingerprint = cache_key(found[name]._fingerprint)
         if EDGES in first:
             continue
-        for number, row in enumerate(checked_part(found[name]), 1):
-            if problem := _problem_of(row, args.dataset_text_field):
+        problems = for_each_row(found[name], args, _problem_of, args.dataset_text_field)
+        for number, problem in enumerate(problems, 1):
+            if problem:
                 raise DilocoError(f"{source}: {name} row {number} {problem}")
         if spare := _spare_columns(first, args.dataset_text_field):
             # TRL would look for a spare prompt's completion, or give a spare text the end token.
@@ -85,7 +90,7 @@ def load_splits(
         if legacy:
             rows, held_out = numbered.train_test_split(size).values()
         else:
-            rows, held_out = _split_by_content(numbered, size, args.dataset_text_field)
+            rows, held_out = _split_by_content(numbered, size, args)
         if args.process_index == 0:
             unit = "passages" if EDGES in rows.column_names else "rows"
             notify(f"--test_split_size holds out {len(held_out)} of {len(numbered)} {unit}")
@@ -101,17 +106,13 @@ def load_splits(
 
 def _without(rows: Any, held_out: Any, args: trl.SFTConfig) -> Any:
     """Drops the training rows that are copies of validation rows."""
-    first = next(iter(rows))
-    spare = {EDGES} if EDGES in first else _spare_columns(first, args.dataset_text_field)
-    columns = sorted(first.keys() - spare - {ROW_NUMBER})
-
-    def content(row: dict[str, Any]) -> float:
-        return _hash({key: row.get(key) for key in columns})
-
-    hashes = {content(row) for row in held_out}
+    columns = _content_columns(rows, args)
     if not isinstance(rows, datasets.Dataset):
-        return rows.filter(lambda row: content(row) not in hashes)
-    kept = [number for number, row in enumerate(rows) if content(row) not in hashes]
+        hashes = {_hash_of(row, 0, columns) for row in held_out}
+        return rows.filter(lambda row: _hash_of(row, 0, columns) not in hashes)
+    hashes = set(for_each_row(held_out, args, _hash_of, columns))
+    own = for_each_row(rows, args, _hash_of, columns)
+    kept = [number for number, each in enumerate(own) if each not in hashes]
     if not kept:
         raise DilocoError("every training row is also a validation row; remove eval_strategy")
     if len(kept) == len(rows):
@@ -130,17 +131,27 @@ def _part(rows: Any, number: int, parts: int) -> Any:
     return rows.shard(parts, number - 1, contiguous=False)
 
 
-def _split_by_content(rows: Any, size: float, text: str) -> tuple[Any, Any]:
+def _split_by_content(rows: Any, size: float, args: trl.SFTConfig) -> tuple[Any, Any]:
     """Holds out the rows with the lowest hashes. `size` is a share, or else a whole number."""
     is_count = isinstance(size, int)
     if len(rows) < 2 or not 0 < size < (len(rows) if is_count else 1):
         raise DilocoError(f"--test_split_size {size} cannot split {len(rows)} rows or passages")
-    spare = {EDGES} if EDGES in rows.column_names else _spare_columns(rows[0], text)
-    hashes = [*map(_hash, rows.remove_columns([*spare | {ROW_NUMBER}]))]
+    hashes = for_each_row(rows, args, _hash_of, _content_columns(rows, args))
     count = int(size) if is_count else sum(each < size for each in hashes)
     count = min(max(count, 1), len(rows) - 1)
     order = sorted(range(len(rows)), key=hashes.__getitem__)
     return rows.select(sorted(order[count:])), rows.select(sorted(order[:count]))
+
+
+def _content_columns(rows: Any, args: trl.SFTConfig) -> list[str]:
+    first = next(iter(rows))
+    if EDGES in first:
+        return ["text"]
+    return sorted(first.keys() - _spare_columns(first, args.dataset_text_field) - {ROW_NUMBER})
+
+
+def _hash_of(row: dict[str, Any], _: int, columns: list[str]) -> float:
+    return _hash({key: row.get(key) for key in columns})
 
 
 def _hash(row: dict[str, Any]) -> float:
@@ -155,10 +166,6 @@ def _hash(row: dict[str, Any]) -> float:
 
     digest = hashlib.sha256(json.dumps(plain(row), sort_keys=True, default=repr).encode())
     return int(digest.hexdigest()[:12], 16) / 16**12
-
-
-def checked_part(rows: Any) -> Any:
-    return rows if isinstance(rows, datasets.Dataset) else rows.take(STREAMED_ROWS)
 
 
 def _load(
@@ -201,6 +208,9 @@ def _strict_options(
         if readable != local:
             options = {"path": builder.name, "data_files": readable}
             options |= {"sep": separator} if separator else {}
+    if files := [file for each in local.values() for file in each]:
+        # `datasets` would take another file with the same time of modification for the same.
+        options = options | {"cache_dir": str(decoder.directory(files, builder))}
     if builder.name == "csv":  # Cells such as `None` and `007` must stay text.
         columns = "prompt", "completion", args.dataset_text_field
         options = options | {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
@@ -273,8 +283,14 @@ def _spare_columns(row: dict[str, Any], text: str) -> set[str]:
     return row.keys() - read - {"tools", "chat_template_kwargs", "image", "images"}
 
 
-def _problem_of(row: dict[str, Any], text: str) -> str:
+def _problem_of(row: dict[str, Any], _: int, text: str) -> str:
     """Finds the rows on which TRL would fail without naming them."""
+    size = sum(len(str(row.get(key) or "")) for key in {"messages", "prompt", "completion", text})
+    if size > _MAX_ROW_CHARACTERS:
+        return (
+            f"has {size} characters, and tokenising more than {_MAX_ROW_CHARACTERS} at once needs "
+            "too much memory; split the row, or give a long text as a .txt file"
+        )
     if "messages" in row:
         turns = row["messages"] if isinstance(row["messages"], list) else []
         if not all("role" in _keys(t) and _keys(t) & {"content", "tool_calls"} for t in turns):

@@ -51,20 +51,25 @@ def processes(rows: Any, args: Any) -> int | None:
     return count if count > 1 else None
 
 
-def for_each_row(rows: Any, args: Any, function: Callable[..., Any], *more: Any) -> list[Any]:
-    """Returns `function(row, number, *more)` for every row, or for the first rows of a stream.
+def for_each_row(
+    rows: Any, args: Any, function: Callable[..., Any], setting: object, **known: Any
+) -> list[Any]:
+    """Returns `function(row, number, setting, **known)` for every row, or a stream's first rows.
 
     One rank of each machine computes the results in parallel, and the other ranks and any restart
     read them from the cache. Every rank must call this. All results must have one plain type.
+    The cache's key has the text of `setting`. The rows' own key must already cover `known`.
     """
     if not isinstance(rows, Dataset):
-        return [function(row, n, *more) for n, row in enumerate(rows.take(STREAMED_ROWS), 1)]
+        first = enumerate(rows.take(STREAMED_ROWS), 1)
+        return [function(row, number, setting, **known) for number, row in first]
     with args.main_process_first():
         results = rows.map(
-            lambda row, index: {"diloco_result": function(dict(row), index + 1, *more)},
+            lambda row, index: {"diloco_result": function(dict(row), index + 1, setting, **known)},
             with_indices=True,
             remove_columns=rows.column_names,
             num_proc=processes(rows, args),
+            new_fingerprint=cache_key(rows._fingerprint, function.__name__, setting),
             desc="Checking rows",
         )
     return list(results.to_dict().get("diloco_result", ()))

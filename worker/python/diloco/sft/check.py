@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import trl
+from datasets.fingerprint import Hasher
 from transformers import set_seed
 
 from .._base.errors import DilocoError
@@ -62,7 +63,11 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
     def _prepare_dataset(
         self, dataset: Any, processor: Any, args: Any, packing: bool, formatter: Any, name: str
     ) -> Any:
-        if EDGES in next(iter(dataset)):
+        first = next(iter(dataset))
+        if "input_ids" in first and hasattr(dataset, "__len__"):
+            # The check uses the tokenizer, which only the keys of tokenising cover.
+            dataset._fingerprint = Hasher.hash([dataset._fingerprint, self._tokenizer])
+        if EDGES in first:
             length = args.max_length or trl.SFTConfig.max_length
             with args.main_process_first():
                 dataset = as_sequences(dataset, self._tokenizer, length, processes(dataset, args))
@@ -119,7 +124,7 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
 
     def _check(self, rows: Any, args: trl.SFTConfig) -> bool:
         """Reports the rows' faults, and returns whether TRL has any row to shorten or drop."""
-        results = for_each_row(rows, args, _faults, _kept(args), self._tokenizer)
+        results = for_each_row(rows, args, _faults, _kept(args), tokenizer=self._tokenizer)
         self.rows_read += len(results)
         found = collections.defaultdict(list)
         for number, *faults in map(json.loads, filter(None, results)):

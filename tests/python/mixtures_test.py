@@ -111,7 +111,7 @@ class Balancing(Case):
         made, model = self.site(*written)
 
         def fail(_gradient: torch.Tensor) -> None:
-            if not model.is_activation_checkpointing:
+            if not made._blocks.recomputed:
                 raise torch.OutOfMemoryError
 
         model.lm_head.weight.register_hook(fail)

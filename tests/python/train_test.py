@@ -23,6 +23,7 @@ from diloco.train import (
     constants,
     initial,
     launcher,
+    memory,
     micro_batch,
     placement,
     site,
@@ -239,13 +240,13 @@ class Passes(TrainerCase):
 
         def limit(_module, _inputs, output):
             sizes.append(len(output))
-            if len(output) > 1 or not model.is_activation_checkpointing:
+            if len(output) > 1 or not made._blocks.recomputed:
                 raise torch.OutOfMemoryError
 
         with model.lm_head.register_forward_hook(limit), self.assertLogs("diloco") as logs:
             halved = self.step(made)
         self.assertEqual(sizes, [6, 3, 1, *[1] * 6])
-        self.assertIn("micro_batch 1 with recomputation", logs.output[-1])
+        self.assertIn("micro_batch 1 with recomputation of 1 of 2", logs.output[-1])
         for key in ("loss_sum", "grad_norm"):
             self.assertAlmostEqual(halved[key] / whole[key], 1, places=5)
         model.lm_head.register_forward_hook(mock.Mock(side_effect=torch.OutOfMemoryError))
@@ -254,10 +255,11 @@ class Passes(TrainerCase):
 
     def test_a_sharded_site_restarts_with_half_the_micro_batch(self):
         description, _ = self.written("--from-scratch", shape=LLAMA)
-        place = placement.Placement(CPU, 1 << 33, 1 << 32, is_sharded=True)
+        estimate = memory.Estimate(site.build_model(description, None), description)
+        place = placement.Placement(CPU, 1 << 33, 2, estimate)
 
         def start():
-            return micro_batch.MicroBatch(description, machine(self.home), place, Ranks(), 16)
+            return micro_batch.MicroBatch(machine(self.home), place, Ranks(), 16, False)
 
         with self.assertRaisesRegex(TemporaryDilocoError, "start the site again"):
             start().shrink(8)
@@ -310,12 +312,17 @@ class Launching(unittest.TestCase):
     def test_nccl_is_bound_to_the_trainers_gpu(self):
         self.enterContext(mock.patch.dict("os.environ", MASTER_ADDR="localhost", MASTER_PORT="1"))
         self.enterContext(mock.patch("torch.cuda", **{"device_count.return_value": 4}))
+        torch.cuda.mem_get_info.return_value = (16 << 30, 32 << 30)
+        precision = self.enterContext(mock.patch("torch.set_float32_matmul_precision"))
         self.enterContext(mock.patch("torch.zeros"))
         dist = self.enterContext(mock.patch.object(launcher, "dist"))
         second_rank = launcher.Processes(first=1, total=2, local_rank=1, local_count=2)
         for device, wanted in (("cuda:2", torch.device("cuda:3")), ("cpu", None)):
             launcher.join_ranks(machine(device=device), second_rank)
             self.assertEqual(dist.init_process_group.call_args.kwargs["device_id"], wanted)
+        precision.assert_called_once_with("high")
+        limit = torch.cuda.set_per_process_memory_fraction
+        limit.assert_called_once_with(15 / 32, torch.device("cuda:3"))
 
     def test_a_command_takes_all_gpus_unless_its_launcher_has_placed_it(self):
         slurm = {

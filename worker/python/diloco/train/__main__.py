@@ -11,12 +11,12 @@ import signal
 import sys
 from pathlib import Path
 
-import torch
 import torch.distributed as dist
 
 from .._base.bridge import Message
 from .._base.errors import DilocoError
 from .._base.log import logger
+from .faults import is_temporary
 from .launcher import find_processes, join_ranks, supervise
 from .placement import Machine
 from .site import ask_bridge, run_site
@@ -38,7 +38,6 @@ _SETTINGS = {
     "island-shard": "auto, none, or gradients for FSDP2 (or DILOCO_ISLAND_SHARD)",
     "island-timeout": "how long a rank may be silent (or DILOCO_ISLAND_TIMEOUT)",
 }
-_PASSING_FAULTS = (dist.DistError, torch.AcceleratorError)
 
 
 def _count(text: str) -> int:
@@ -105,7 +104,9 @@ def main(arguments: list[str]) -> int:
     except DilocoError as error:
         logger.error("%s", error)
         return error._exit_code
-    except _PASSING_FAULTS as error:
+    except RuntimeError as error:
+        if not is_temporary(error):
+            raise
         logger.error("a GPU or another rank has failed; start the site again: %s", error)
         return os.EX_TEMPFAIL
 

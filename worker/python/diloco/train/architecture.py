@@ -62,7 +62,9 @@ class Description(TypedDict):
     active_parameters: int
     activations: int
     recomputed_activations: int
-    # Format 1 lacks these two.
+    # Format 1 lacks the keys below.
+    activation_bytes: NotRequired[int]
+    score_bytes: NotRequired[int]
     routers: NotRequired[dict[str, Router]]
     frozen: NotRequired[list[str]]
 
@@ -193,6 +195,21 @@ def set_roles(model: nn.Module, routers: dict[str, Router], frozen: list[str]) -
         bias = getattr(owner, attribute).detach().float()
         delattr(owner, attribute)
         owner.register_buffer(attribute, torch.zeros(bias.shape) if bias.is_meta else bias)
+
+
+def blocks_of(model: Any) -> list[nn.Module]:
+    """Returns the outermost modules that transformers itself would not split, or would recompute."""
+    from transformers.modeling_layers import GradientCheckpointingLayer
+
+    kinds, blocks, inside = model._no_split_modules or (), [], "."
+    table = model.get_input_embeddings()
+    for name, module in model.named_modules():
+        is_block = any(kind.__name__ in kinds for kind in type(module).__mro__)
+        is_block |= isinstance(module, GradientCheckpointingLayer)
+        if is_block and not name.startswith(inside) and table not in module.modules():
+            blocks.append(module)
+            inside = f"{name}."
+    return blocks
 
 
 def stacked_experts(model: nn.Module) -> Iterator[tuple[nn.Module, str]]:

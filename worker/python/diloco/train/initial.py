@@ -7,6 +7,7 @@ import argparse
 import copy
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -30,12 +31,15 @@ from .architecture import (
     read_config,
     skeleton,
 )
+from .on_disk import WeightFile
 from .origin import Origin, dequantisation
 
 _BYTE_VOCABULARY = 256
 _SPECIAL_KEYS = ("bos_token_id", "eos_token_id", "pad_token_id")
 _ROPE_SCALINGS = ("linear", "dynamic", "yarn", "longrope", "llama3")
 _UNSCALED_ROPE = ("rope_theta", "partial_rotary", "mrope")
+_DEPTH_KEY = re.compile(r"(n|num)_(\w+_)?(layers?|blocks)|(de|en)coder_layers")
+_MAX_LAYERS = 1024
 _TRY_SCRATCH = "to pretrain this shape instead, add --from-scratch"
 
 
@@ -57,7 +61,8 @@ def main(arguments: list[str]) -> int:
     flags = parser.parse_args(arguments)
     avoid_gpu_kernels()
     try:
-        _write(flags)
+        with WeightFile(flags.out.parent) as file:
+            _write(flags, file)
     except DilocoError as error:
         reason, code = str(error), max(error._exit_code, UsageError._exit_code)
     except Exception as error:  # A model's own code may raise anything.
@@ -69,9 +74,10 @@ def main(arguments: list[str]) -> int:
     return code
 
 
-def _write(flags: argparse.Namespace) -> None:
+def _write(flags: argparse.Namespace, file: WeightFile) -> None:
     path = flags.source / "config.json" if flags.source.is_dir() else flags.source
     values = read_config(path)
+    _check_depth(values, path)
     code = _code_of(values, path, flags.trust_remote_code)
     quantisation = dequantisation(values)
     if values.get("quantization_config") and not quantisation and not flags.from_scratch:
@@ -84,10 +90,12 @@ def _write(flags: argparse.Namespace) -> None:
         config = _language_model(whole, path)
         _adapt(config, flags)
         if flags.from_scratch:
-            model, origin = _new_model(config, bool(code)), None
+            model, origin = _new_model(config, bool(code), file), None
         else:
-            model, origin = _pretrained_model(config, whole, flags.source, bool(code), quantisation)
-        description = _describe(model, flags, code)
+            model, origin = _pretrained_model(
+                config, whole, flags.source, bool(code), quantisation, file
+            )
+        description = _describe(model, flags, code, file)
     attached = {"trainer.json": json.dumps(description)}
     attached |= code_files(code) if code else {}
     generation = path.with_name("generation_config.json")
@@ -97,6 +105,15 @@ def _write(flags: argparse.Namespace) -> None:
         origin.restore_precision(model)
         attached |= origin.files
     write_initial(model, flags.out, attached, None, layout=origin.layout if origin else None)
+
+
+def _check_depth(values: dict[str, Any], path: Path) -> None:
+    """Refuses a slip before transformers builds anything for each layer."""
+    for key, value in values.items():
+        if isinstance(value, dict):
+            _check_depth(value, path)
+        elif _DEPTH_KEY.fullmatch(key) and isinstance(value, int) and value > _MAX_LAYERS:
+            raise UsageError(f"{path}: {key} is {value}; expected at most {_MAX_LAYERS}")
 
 
 def _code_of(values: dict[str, Any], path: Path, is_trusted: bool) -> Path | None:
@@ -177,8 +194,9 @@ def _keeps_special_tokens(flags: argparse.Namespace) -> bool:
     return bool(flags.tokenizer == "own" or (flags.tokenizer == "none" and not flags.from_scratch))
 
 
-def _new_model(config: Any, runs_code: bool) -> Any:
-    model = build(config, runs_code)
+def _new_model(config: Any, runs_code: bool, file: WeightFile) -> Any:
+    with file.receiving():
+        model = build(config, runs_code)
     table = model.get_input_embeddings()
     # The run's text has no padding, and that token may also be the one that ends a document.
     if (row := getattr(table, "padding_idx", None)) is not None:
@@ -188,9 +206,14 @@ def _new_model(config: Any, runs_code: bool) -> Any:
 
 
 def _pretrained_model(
-    config: Any, whole: Any, source: Path, runs_code: bool, quantisation: dict[str, Any]
+    config: Any,
+    whole: Any,
+    source: Path,
+    runs_code: bool,
+    quantisation: dict[str, Any],
+    file: WeightFile,
 ) -> tuple[Any, Origin]:
-    """Puts a checkpoint's weights into the model that the sites will build, without a copy."""
+    """Puts a checkpoint's weights into the model that the sites will build."""
     model = skeleton(config, runs_code)
     if not weight_files(source):
         raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
@@ -201,13 +224,14 @@ def _pretrained_model(
     loader = transformers.AutoModelForCausalLM
     if config is not whole and type(whole) in transformers.MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING:
         loader = transformers.AutoModelForImageTextToText
-    loaded, report = loader.from_pretrained(
-        source,
-        config=stored,
-        dtype="auto",
-        trust_remote_code=runs_code,
-        output_loading_info=True,
-    )
+    with file.receiving():  # Experts are stacked and weights dequantised as they are loaded.
+        loaded, report = loader.from_pretrained(
+            source,
+            config=stored,
+            dtype="auto",
+            trust_remote_code=runs_code,
+            output_loading_info=True,
+        )
     tensors, own = loaded.state_dict(), model.state_dict()
     origin = {name: name for name in own}
     if config is not whole:
@@ -229,14 +253,18 @@ def _prefix(model: Any, part: object) -> str:
     return next(f"{name}." for name, module in model.named_modules() if module is part)
 
 
-def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Description:
+def _describe(
+    model: Any, flags: argparse.Namespace, code: Path | None, file: WeightFile
+) -> Description:
     if not measure.is_causal(model):
         raise UsageError(
             f"the predictions of {flags.source} see later tokens, so it is no causal language "
             "model; train it with your own loop (docs/python.md)"
         )
-    routers, frozen = trial.examine(model, flags.from_scratch, bool(code))
-    kept, recomputed = measure.activations(model)
+    routers, frozen = trial.examine(
+        model, flags.from_scratch, lambda: _new_model(model.config, bool(code), file)
+    )
+    kept = measure.activations(model, routers)
     tokens = model.config if _keeps_special_tokens(flags) else None
     bos, eos, pad = (_ids(getattr(tokens, key, None)) for key in _SPECIAL_KEYS)
     config = copy.deepcopy(model.config)
@@ -256,8 +284,10 @@ def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Descr
         seed=flags.seed,
         separates_documents=measure.separates_documents(model),
         active_parameters=measure.active_parameters(model),
-        activations=kept,
-        recomputed_activations=recomputed,
+        activations=kept["activations"],
+        recomputed_activations=kept["recomputed_activations"],
+        activation_bytes=kept["activation_bytes"],
+        score_bytes=kept["score_bytes"],
         routers=routers,
         frozen=frozen,
     )

@@ -25,6 +25,7 @@ _PARENT = "DILOCO_LAUNCHER_PID"
 _STORE = "DILOCO_RANK_STORE"
 _PR_SET_PDEATHSIG = 1
 _POLL_SECONDS = 0.05
+_MAX_RESERVED_BYTES = 2 << 30
 # The other ranks get this long after the first has exited. Only one that hangs needs it all.
 _STRAGGLER_SECONDS = 15
 
@@ -129,13 +130,30 @@ def join_ranks(machine: Machine, processes: Processes) -> torch.device:
             sys.exit(os.EX_TEMPFAIL)
     torch.set_num_threads(machine.threads or max(1, machine.cpus // processes.local_count))
     device = _open_device(machine, processes)
-    if processes.total == 1:
-        return device
+    if processes.total > 1:
+        _form_group(processes, device)
+    if device.type == "cuda":
+        torch.set_float32_matmul_precision("high")  # Products in fp32 use TF32.
+        _limit_allocator(device)
+    return device
+
+
+def _limit_allocator(device: torch.device) -> None:
+    """CUDA, cuBLAS and NCCL allocate outside PyTorch's cache, and cannot make it give way."""
+    settings = "".join(os.environ.get(f"PYTORCH_{kind}ALLOC_CONF", "") for kind in ("", "CUDA_"))
+    if "per_process_memory_fraction" not in settings:
+        free, total = torch.cuda.mem_get_info(device)
+        reserved = min(free // 16, _MAX_RESERVED_BYTES)
+        torch.cuda.set_per_process_memory_fraction((free - reserved) / total, device)
+
+
+def _form_group(processes: Processes, device: torch.device) -> None:
     if _STORE not in os.environ and not {"MASTER_ADDR", "MASTER_PORT"} <= os.environ.keys():
         raise UsageError(
             "a site of several nodes needs MASTER_ADDR and MASTER_PORT: set them on every node to "
             "the first node's address and a free port"
         )
+    os.environ.setdefault("NCCL_RUNTIME_CONNECT", "0")  # It would take more memory later.
     dist.init_process_group(
         "nccl" if device.type == "cuda" else "gloo",
         os.environ.get(_STORE),
@@ -146,7 +164,6 @@ def join_ranks(machine: Machine, processes: Processes) -> torch.device:
     )
     # NCCL takes its memory at the first collective, which must precede any measure of what is free.
     dist.all_reduce(torch.zeros(1, device=device))
-    return device
 
 
 def _open_device(machine: Machine, processes: Processes) -> torch.device:

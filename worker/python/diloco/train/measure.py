@@ -5,14 +5,20 @@ length, and to decide whether documents can be masked.
 """
 
 import copy
+from collections.abc import Iterable
 from typing import Any
 
 import torch
 from torch import nn
 
-from .architecture import skeleton, stacked_experts
+from .architecture import blocks_of, skeleton, stacked_experts
+from .attention import chunk_eager_attention
+from .loss import deferred_logits
+from .weights import narrow_parameters, replaced
 
 _TOKENS = 64
+# No dimension of a model is likely to have this size, and recurrent layers pad it only a little.
+_ODD_TOKENS = 250
 _UNLIMITED_POSITIONS = 1 << 20
 _CHOSEN_EXPERTS = (
     *("num_experts_per_tok", "num_experts_per_token", "experts_per_token", "top_k_experts"),
@@ -61,25 +67,39 @@ def active_parameters(model: Any) -> int:
     return int(total - sum(size * max(0, count - chosen) // count for count, size in groups))
 
 
-def activations(model: Any) -> tuple[int, int]:
-    """Returns the values that a token keeps for the backward pass, without and with recomputing."""
-    weights = {each.untyped_storage().data_ptr() for each in model.parameters()}
-    saved: dict[int, int] = {}
+def activations(model: Any, routers: Iterable[str]) -> dict[str, int]:
+    """Returns the entries of trainer.json for what a token keeps for the backward pass in bf16."""
+    narrow = narrow_parameters(model, routers)
+    zeros = torch.zeros(max((each.numel() for each in narrow), default=0), dtype=torch.bfloat16)
+    copies = {each: nn.Parameter(zeros[: each.numel()].view(each.shape)) for each in narrow}
+    weights = {each.untyped_storage()._cdata for each in (zeros, *model.parameters())}
+    ids = some_ids(model, min(_ODD_TOKENS, positions(model.config) - 2))
+    length = ids.numel()
+    saved: dict[int, tuple[torch.Tensor, bool]] = {}
 
-    def note(tensor: torch.Tensor) -> torch.Tensor:
-        storage = tensor.untyped_storage()
-        if storage.data_ptr() not in weights:
-            saved[storage.data_ptr()] = storage.nbytes() // tensor.element_size()
-        return tensor.detach()
+    def note(tensor: torch.Tensor) -> None:
+        if (address := tensor.untyped_storage()._cdata) not in weights:
+            is_square = sum(size in (length, length + 1) for size in tensor.shape) > 1
+            saved[address] = (tensor.detach(), is_square)
 
-    ids = some_ids(model)
-    with torch.autograd.graph.saved_tensors_hooks(note, lambda tensor: tensor):
+    chunk_eager_attention(model)
+    with (
+        replaced(model, copies),
+        deferred_logits(model),
+        torch.autocast("cpu", torch.bfloat16),
+        torch.autograd.graph.saved_tensors_hooks(note, lambda nothing: nothing),
+    ):
         model(input_ids=ids, use_cache=False)
-    kept = sum(saved.values()) // ids.numel()
-    layers = getattr(model.config, "num_hidden_layers", None) or 1
-    if not model.supports_gradient_checkpointing:
-        return kept, kept
-    return kept, min(kept, kept // layers + layers * model.get_input_embeddings().weight.shape[1])
+    sizes = [(t.untyped_storage().nbytes(), t.itemsize, square) for t, square in saved.values()]
+    values = sum(size // item for size, item, square in sizes if not square) // length
+    blocks = len(blocks_of(model)) if model.supports_gradient_checkpointing else 0
+    inputs = blocks * model.get_input_embeddings().weight.shape[1]
+    return {
+        "activations": values,
+        "recomputed_activations": min(values, values // max(1, blocks) + inputs),
+        "activation_bytes": sum(size for size, _, square in sizes if not square) // length,
+        "score_bytes": sum(size for size, _, square in sizes if square) // length**2,
+    }
 
 
 def is_causal(model: Any) -> bool:

@@ -1,29 +1,23 @@
-"""Decides how many sequences go through the model at a time, and whether it recomputes.
+"""Decides how many sequences go through the model at a time, and how many blocks are recomputed.
 
 `Trainer` splits each batch into passes of that size, and adds up their gradients.
 """
 
 import contextlib
+import math
 from pathlib import Path
-
-import torch
 
 from .._base.errors import TemporaryDilocoError
 from .._base.log import logger
 from .._base.private import private_file
 from .._base.ranks import Ranks
-from .architecture import Description, UsageError
-from .placement import Machine, Placement, token_bytes
+from .architecture import UsageError
+from .placement import Machine, Placement
 
 # Linux kills a process that runs out of memory, and larger passes are no faster on a CPU.
 _MAX_CPU_BYTES = 2 << 30
 # A sharded site has to restart if it runs out of memory.
-_SHARDED_MARGIN = 0.6
-
-
-def is_out_of_memory(error: BaseException) -> bool:
-    on_host = isinstance(error, RuntimeError) and "can't allocate memory" in str(error)
-    return on_host or isinstance(error, torch.OutOfMemoryError | MemoryError)
+_SHARDED_MARGIN = 0.95
 
 
 def does_not_fit(placement: Placement, what: str) -> UsageError:
@@ -37,67 +31,63 @@ def does_not_fit(placement: Placement, what: str) -> UsageError:
 
 
 class MicroBatch:
-    """The size of a pass for one sequence length, as `sequences` and `recomputes`.
+    """The size of a pass for one sequence length, as `sequences` and `recomputed` blocks.
 
     It starts from an estimate, and `Trainer` calls `shrink` if memory runs out. All ranks create it
     together.
     """
 
     def __init__(
-        self,
-        description: Description,
-        machine: Machine,
-        placement: Placement,
-        ranks: Ranks,
-        length: int,
+        self, machine: Machine, placement: Placement, ranks: Ranks, length: int, is_narrow: bool
     ) -> None:
         self._placement = placement
-        self._may_recompute = description["recomputed_activations"] < description["activations"]
-        # A sharded site that has run out of memory leaves the size that failed in this file.
+        self._blocks = placement.estimate.blocks
+        # A sharded site that has run out of memory leaves the size to try next in this file.
         self._failure = Path(machine.scratch, f"out-of-memory-{ranks.size}-ranks-{length}-tokens")
-        room = placement.room_bytes * (_SHARDED_MARGIN if placement.is_sharded else 1)
-        is_tight = length * token_bytes(description, False) > room
-        self.recomputes = self._may_recompute and (machine.recompute or is_tight)
+        room = placement.room_bytes(is_narrow) * (_SHARDED_MARGIN if placement.is_sharded else 1)
+        needs = [placement.estimate.sequence(length, n, is_narrow) for n in range(self._blocks + 1)]
+        enough = (n for n, need in enumerate(needs) if need <= room and not machine.recompute)
+        self.recomputed = next(enough, self._blocks)
         if placement.device.type == "cpu":
             room = min(room, _MAX_CPU_BYTES)
-        fitting = int(room // (length * token_bytes(description, self.recomputes)))
-        self.sequences = machine.micro_batch or max(1, fitting)
+        self.sequences = machine.micro_batch or max(1, int(room // needs[self.recomputed]))
         if placement.is_sharded:
             self._agree(ranks)
 
+    def __str__(self) -> str:
+        blocks = f" with recomputation of {self.recomputed} of {self._blocks} blocks"
+        return f"micro_batch {self.sequences}{blocks if self.recomputed else ''}"
+
     def shrink(self, failed: int) -> None:
         """Reacts to a pass of so many sequences that has run out of memory."""
-        if failed == 1 and (self.recomputes or not self._may_recompute):
+        if failed > 1:
+            self.sequences = failed // 2
+        elif self.recomputed < self._blocks:
+            self.sequences = 1
+            self.recomputed = min(self._blocks, self.recomputed + math.ceil(self._blocks / 4))
+        else:
             raise does_not_fit(self._placement, "a pass of one sequence")
-        self._go_below(failed)
-        change = f"micro_batch {self.sequences}"
-        if self.recomputes:
-            change += " with recomputation"
         if not self._placement.is_sharded:
-            logger.warning(
-                "out of memory on %s; continuing with %s", self._placement.device, change
-            )
+            logger.warning("out of memory on %s; continuing with %s", self._placement.device, self)
             return
         with contextlib.suppress(OSError):
-            private_file(self._failure).write_text(str(failed))
+            private_file(self._failure).write_text(f"{self.sequences} {self.recomputed}")
         raise TemporaryDilocoError(
             f"out of memory on {self._placement.device}, and FSDP2 cannot repeat a pass; start the "
-            f"site again, which then uses {change}"
+            f"site again, which then uses {self}"
         )
-
-    def _go_below(self, failed: int) -> None:
-        self.sequences = min(self.sequences, max(1, failed // 2))
-        self.recomputes |= failed == 1 and self._may_recompute
 
     def _agree(self, ranks: Ranks) -> None:
         """Gives all ranks the smallest size, since a sharded model needs the same passes."""
         with contextlib.suppress(OSError, ValueError):
-            self._go_below(int(self._failure.read_text()))
+            sequences, recomputed = map(int, self._failure.read_text().split())
+            self.sequences = min(self.sequences, sequences)
+            self.recomputed = max(self.recomputed, recomputed)
             logger.warning(
-                "memory ran out in an earlier start, so this one uses micro_batch %d; delete %s to "
-                "try a larger size",
-                self.sequences,
+                "memory ran out in an earlier start, so this one uses %s; delete %s to try a "
+                "larger size",
+                self,
                 self._failure,
             )
         self.sequences = min(ranks.collect(self.sequences))
-        self.recomputes = any(ranks.collect(self.recomputes))
+        self.recomputed = max(ranks.collect(self.recomputed))

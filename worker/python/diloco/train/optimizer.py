@@ -59,7 +59,7 @@ class _Moments(Names):
 class Optimizer:
     """Updates the hidden matrices with Muon if `orthogonalizes`, and all else with AdamW.
 
-    After the backward passes, `Trainer` calls `reduce_gradients`, `step` and `zero_grad`. The
+    After the backward passes, `Trainer` calls `squared_norm`, `step` and `zero_grad`. The
     bridge saves and restores the buffers through `moments`. Every rank makes the same calls. The
     parameters are whole, or FSDP2's shards.
     """
@@ -69,9 +69,15 @@ class Optimizer:
         named: dict[str, nn.Parameter] = {
             name: p for name, p in model.named_parameters() if p.requires_grad
         }
-        self._ranks = ranks
         self._parameters = list(named.values())
-        self._is_sharded = isinstance(self._parameters[0], DTensor)
+        first = self._parameters[0]
+        self._is_sharded = isinstance(first, DTensor)
+        # The ranks of this group hold one copy of a sharded model. None stands for all ranks.
+        mesh = first.device_mesh if isinstance(first, DTensor) else None
+        self._group = mesh.get_group(mesh.ndim - 1) if mesh else None
+        self._size = mesh.size(mesh.ndim - 1) if mesh else ranks.size
+        self._rank = ranks.rank % self._size
+        self._copies = ranks.size // self._size if mesh else ranks.size
         self._head = (model.get_output_embeddings() or model.get_input_embeddings()).weight
         hidden = {slot.held for slot in hidden_matrices(selection, ranks)}
         hidden |= {getattr(module, name) for module, name in stacked_experts(model)}
@@ -94,17 +100,14 @@ class Optimizer:
         for parameter in self._parameters:
             parameter.grad = None
 
-    def reduce_gradients(self) -> torch.Tensor:
-        """Completes the gradients, and returns this rank's share of their squared norm."""
+    def squared_norm(self) -> torch.Tensor:
+        """Returns this rank's share of the squared norm of the summed gradients."""
         for parameter in self._parameters:
             if parameter.grad is None:  # No token has visited this expert on this rank.
                 parameter.grad = torch.zeros_like(parameter)
         gradients = [_gradient(each) for each in self._parameters]
-        if self._ranks.size > 1 and not self._is_sharded:
-            for work in [dist.all_reduce(each, async_op=True) for each in gradients]:
-                work.wait()
         norms = torch.stack(torch._foreach_norm([each for each in gradients if each.numel()]))
-        return norms.double().square().sum() / (1 if self._is_sharded else self._ranks.size)
+        return norms.double().square().sum() / self._copies
 
     @torch.no_grad()
     def step(self, step: Step, norm: float, products: torch.dtype) -> None:
@@ -114,13 +117,13 @@ class Optimizer:
         if step.coupled_head:
             total = self._second[self._head].sum()
             if self._is_sharded:
-                dist.all_reduce(total)
+                dist.all_reduce(total, group=self._group)
             self._second[self._head].copy_(total / self._head.numel())
         for is_decayed in (True, False):
             group = [p for p in self._second if (p in self._decayed) == is_decayed]
             self._adamw([p for p in group if _values(p).numel()], step, is_decayed)
-        for start in range(0, len(self._matrices), self._ranks.size):
-            self._muon(self._matrices[start : start + self._ranks.size], step, products)
+        for start in range(0, len(self._matrices), self._size):
+            self._muon(self._matrices[start : start + self._size], step, products)
 
     def _adamw(self, group: list[nn.Parameter], step: Step, is_decayed: bool) -> None:
         before = torch.full((len(group),), step.number - 1.0, device=self._head.device)
@@ -156,15 +159,15 @@ class Optimizer:
             updates.append(whole.full_tensor() if self._is_sharded else whole)
             shared.append(root)
         for root, update in enumerate(updates):
-            if update.numel() and (root == self._ranks.rank or root not in shared):
+            if update.numel() and (root == self._rank or root not in shared):
                 update.copy_(_orthogonalized(update))
         for root, (matrix, update) in enumerate(zip(wave, updates, strict=True)):
             values = _values(matrix)
-            if root in shared and self._ranks.size > 1:
+            if root in shared and self._size > 1:
                 update = update.contiguous()
-                dist.broadcast(update, root)
+                dist.broadcast(update, group=self._group, group_src=root)
             if root in shared and self._is_sharded:
-                first = self._ranks.rank * math.ceil(len(update) / self._ranks.size)
+                first = self._rank * math.ceil(len(update) / self._size)
                 update = update[first : first + len(values)]
             size = _TYPICAL_ADAMW_UPDATE * math.sqrt(max(matrix.shape[-2:]))
             values.mul_(1 - step.lr * step.weight_decay).add_(update, alpha=-step.lr * size)

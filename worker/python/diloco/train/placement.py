@@ -3,24 +3,28 @@
 site.py calls `plan` and then `place`. `MicroBatch` sizes its passes from the room that remains.
 """
 
-import functools
+import contextlib
+import itertools
+import re
 import socket
+import subprocess
 from dataclasses import dataclass
 from typing import Any
 
 import torch
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
-from torch.distributed.fsdp import fully_shard
+from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard
 
 from .._base.log import logger
 from .._base.ranks import Ranks
-from .architecture import Description, stacked_experts
+from .architecture import Description, blocks_of
+from .memory import Estimate
 
-_STATE_BYTES = 18  # A parameter has a master, a gradient, two moments and a copy in bf16.
 _BRIDGE_BYTES = 24  # On a CPU, the global model and a checkpoint share the same memory.
-_USABLE_SHARE = 0.9  # CUDA and NCCL need the rest.
+_USABLE_SHARE = 0.9  # CUDA, NCCL and the allocator's gaps need the rest.
 _USUAL_LENGTH = 2048
+_NVLINK_SHARE = 0.25  # Over NVLink, shards cost so little that a larger replica is a waste.
 
 
 @dataclass(frozen=True)
@@ -45,39 +49,51 @@ class Placement:
 
     device: torch.device
     memory_bytes: int  # This rank's part of the device.
-    room_bytes: int  # What the model and its optimiser leave of that.
-    is_sharded: bool
+    shards: int  # So many neighbouring ranks hold one copy of the model.
+    estimate: Estimate
 
+    @property
+    def is_sharded(self) -> bool:
+        return self.shards > 1
 
-def token_bytes(description: Description, recomputes: bool) -> int:
-    """Estimates what one token of a pass needs, as `dilococtl plan` does for fp32."""
-    kept = description["recomputed_activations"] if recomputes else description["activations"]
-    return 4 * kept + 12 * description["vocab"]
+    def room_bytes(self, is_narrow: bool) -> int:
+        """Returns what the model and its optimiser leave for a pass."""
+        return self.memory_bytes - self.estimate.state(self.shards, is_narrow)
 
 
 def plan(
     model: Any, description: Description, machine: Machine, device: torch.device, ranks: Ranks
 ) -> Placement:
-    """Every rank must call this. A model is sharded if a whole copy does not fit on some rank."""
-    local_ranks = ranks.collect(socket.gethostname()).count(socket.gethostname())
+    """Chooses between replicas, shards within each node, and shards over all ranks.
+
+    Every rank must call this. The run's length and precision are not yet known, so it assumes
+    the usual ones.
+    """
+    hosts, estimate = ranks.collect(socket.gethostname()), Estimate(model, description)
     if device.type == "cuda":
         memory = int(_USABLE_SHARE * torch.cuda.mem_get_info(device)[0])
-        parameter_bytes = _STATE_BYTES
     else:
-        memory = machine.memory_bytes // local_ranks
-        parameter_bytes = _STATE_BYTES + _BRIDGE_BYTES // ranks.size
-    state = parameter_bytes * model.num_parameters()
-    sequence = token_bytes(description, True) * min(description["positions"], _USUAL_LENGTH)
-    is_tight = ranks.any(state + sequence > memory)
-    is_sharded = ranks.size > 1 and (
-        is_tight if machine.shard == "auto" else machine.shard != "none"
-    )
-    if is_sharded:
-        # The weights and gradients of the embeddings and of two blocks are whole.
-        sizes = [sum(p.numel() for p in block.parameters()) for block in _blocks(model)]
-        whole = model.num_parameters() - sum(sizes) + 2 * max(sizes, default=0)
-        state = state // ranks.size + 10 * whole
-    return Placement(device, memory, memory - state, is_sharded)
+        memory = machine.memory_bytes // hosts.count(socket.gethostname())
+        memory -= _BRIDGE_BYTES * estimate.parameters // ranks.size
+    is_narrow = device.type == "cuda" and has_bf16(device)
+    length = min(description["positions"], _USUAL_LENGTH)
+
+    def fits(shards: int, recomputed: int, share: float = 1) -> bool:
+        state = estimate.state(shards, is_narrow)
+        needed = max(state / share, state + estimate.sequence(length, recomputed, is_narrow))
+        return not ranks.any(needed > memory)
+
+    if ranks.size == 1 or machine.shard == "none":
+        return Placement(device, memory, 1, estimate)
+    nodes = {len(list(ranks_of_host)) for _, ranks_of_host in itertools.groupby(hosts)}
+    node = nodes.pop() if len(nodes) == 1 else 1
+    # Between nodes, recomputation costs less than gathering.
+    recomputed = estimate.blocks if node == 1 else 0
+    share = _NVLINK_SHARE if node > 1 and device.type == "cuda" and _has_nvlink() else 1
+    if machine.shard == "auto" and fits(1, recomputed, share):
+        return Placement(device, memory, 1, estimate)
+    is_within_node = node > 1 and fits(node, estimate.blocks)
+    return Placement(device, memory, node if is_within_node else ranks.size, estimate)
 
 
 def place(model: Any, placement: Placement, ranks: Ranks) -> None:
@@ -86,20 +102,16 @@ def place(model: Any, placement: Placement, ranks: Ranks) -> None:
     for module in model.modules():
         if isinstance(module, nn.Embedding) and len(module.weight) == len(table.weight):
             module.padding_idx = None  # The text has no padding, so all rows learn.
+    if hasattr(model.config, "rescale_every"):  # RWKV would rescale its weights to validate.
+        model.config.rescale_every = 0
     if placement.is_sharded:
-        _shard(model, placement.device, ranks)
+        _shard(model, placement, ranks)
     else:
         for parameter in model.parameters():
             zeros = torch.zeros_like(parameter, device=placement.device)
             placed = nn.Parameter(zeros, parameter.requires_grad)
             torch.utils.swap_tensors(parameter, placed)  # type: ignore[no-untyped-call]
         model.to(placement.device)
-    stacks: dict[nn.Module, list[str]] = {}
-    for module, name in stacked_experts(model):
-        stacks.setdefault(module, []).append(name)
-    for module, names in stacks.items():
-        module.register_forward_pre_hook(functools.partial(_cast_experts, names))
-        module.register_forward_hook(functools.partial(_uncast_experts, names), always_call=True)
 
 
 def has_bf16(device: torch.device) -> bool:
@@ -109,30 +121,37 @@ def has_bf16(device: torch.device) -> bool:
     return bool(torch.cpu._is_avx512_bf16_supported())
 
 
-def _blocks(model: Any) -> list[nn.Module]:
-    """Returns the outermost modules that transformers itself would not split."""
-    kinds, blocks, inside = model._no_split_modules or (), [], "."
-    for name, module in model.named_modules():
-        if type(module).__name__ in kinds and not name.startswith(inside):
-            blocks.append(module)
-            inside = f"{name}."
-    table = model.get_input_embeddings()
-    return [block for block in blocks if table not in block.modules()]
+def _has_nvlink() -> bool:
+    with contextlib.suppress(OSError, subprocess.SubprocessError):
+        links = subprocess.check_output(["nvidia-smi", "topo", "-m"], text=True, timeout=30)
+        first = re.search(r"^GPU0\s.*", links, re.MULTILINE)
+        return bool(first and len(re.findall(r"\bNV\d", first[0])) > 1)  # A bridge joins only two.
+    return False
 
 
-def _shard(model: Any, device: torch.device, ranks: Ranks) -> None:
-    mesh = init_device_mesh(device.type, (ranks.size,))
+def _shard(model: Any, placement: Placement, ranks: Ranks) -> None:
+    device, copies = placement.device, ranks.size // placement.shards
+    if copies > 1:
+        shape = (copies, placement.shards)
+        mesh = init_device_mesh(device.type, shape, mesh_dim_names=("replicate", "shard"))
+    else:
+        mesh = init_device_mesh(device.type, (ranks.size,))
+    # weights.py sets the type in which each parameter is gathered.
+    policy = MixedPrecisionPolicy(reduce_dtype=torch.float32, cast_forward_inputs=False)
     for module in model.modules():
         if getattr(module, "layerdrop", 0):  # The ranks must all run the same blocks.
             logger.warning("layerdrop is off, because the model is sharded")
             module.layerdrop = 0
-    for block in _blocks(model):
-        fully_shard(block, mesh=mesh)
-        for name, module in block.named_modules():
-            if isinstance(module, nn.ModuleList | nn.ModuleDict) and name.endswith("experts"):
-                owner = block.get_submodule(name.rpartition(".")[0])
-                owner.register_forward_pre_hook(functools.partial(_use_all_experts, module))
-    fully_shard(model, mesh=mesh)
+    units = blocks_of(model)
+    table = model.get_input_embeddings()
+    owners = [p for _, p in model.named_parameters(remove_duplicate=False) if p is table.weight]
+    if type(table) is nn.Embedding and len(owners) == 1 and model.get_output_embeddings():
+        units.append(table)
+    for unit in (*units, model):
+        fully_shard(unit, mesh=mesh, mp_policy=policy)
+    if table in units:
+        table.set_unshard_in_backward(False)  # Its gradient does not depend on its values.
+    model.set_reduce_scatter_unused_params(True)  # An expert may get no tokens on one rank.
     buffers = dict(model.named_buffers(remove_duplicate=False))
     model.to_empty(device=device)
     with torch.no_grad():
@@ -140,22 +159,3 @@ def _shard(model: Any, device: torch.device, ranks: Ranks) -> None:
             model.get_buffer(name).copy_(values)
         for parameter in model.parameters():
             parameter.zero_()
-
-
-def _use_all_experts(experts: nn.Module, _owner: nn.Module, inputs: tuple[Any, ...]) -> object:
-    """Gives an expert without tokens a gradient, since FSDP2 needs the same ones on every rank."""
-    nothing = 0 * sum(each.flatten()[0] for each in experts.parameters())
-    return (inputs[0] + nothing, *inputs[1:]) if inputs else None
-
-
-def _cast_experts(names: list[str], module: nn.Module, _inputs: object) -> None:
-    """Lends a module bf16 copies of its stacks, because autocast leaves grouped products alone."""
-    for name in names:
-        stack = getattr(module, name)
-        if torch.is_autocast_enabled(stack.device.type):
-            vars(module)[name] = stack.bfloat16()
-
-
-def _uncast_experts(names: list[str], module: nn.Module, *_: object) -> None:
-    for name in names:
-        vars(module).pop(name, None)

@@ -78,13 +78,15 @@ class Balancer:
         self._counts = dict(zip(routers, torch.split(self._all_counts, self._sizes), strict=True))
         self._recent = torch.zeros(sum(self._sizes))
         self._collapsed_steps = dict.fromkeys(routers, 0)
-        self._outputs: list[tuple[str, Any]] | None = None
-        for name in routers:
+        # A compiled block serves all layers only if its router does not know its own name.
+        self._outputs: dict[str, list[Any]] = {name: [] for name in routers}
+        for name, outputs in self._outputs.items():
             module = model.get_submodule(name)
-            module.forward = functools.partial(self._route, name, module.forward)
+            module.forward = functools.partial(_route, device.type, outputs, module.forward)
 
     def reset(self) -> None:
         self._all_counts.zero_()
+        self._take_outputs()
 
     @contextlib.contextmanager
     def watching(self, sequences: int) -> Iterator[list[torch.Tensor]]:
@@ -94,11 +96,9 @@ class Balancer:
         sequences. With 0 sequences nothing is counted.
         """
         losses: list[torch.Tensor] = []
-        outputs = self._outputs = []
-        try:
-            yield losses
-        finally:
-            self._outputs = None
+        self._take_outputs()
+        yield losses
+        outputs = self._take_outputs()
         for name, output in outputs if sequences else ():
             router = self._routers[name]
             scores, chosen = read_choice(output, router)
@@ -115,6 +115,7 @@ class Balancer:
         """
         if not self._routers:
             return {}
+        self._take_outputs()
         if dist.is_initialized():
             dist.all_reduce(self._all_counts)
         for name, router in self._routers.items():
@@ -140,13 +141,21 @@ class Balancer:
         threshold = experts / 2 if self._is_new else 0.9 * (experts - router["chosen"])
         return int((loads < _IDLE_LOAD).sum()) >= max(1, threshold)
 
-    def _route(self, name: str, forward: Callable[..., Any], *inputs: Any, **named: Any) -> Any:
-        """Runs a router without autocast, which would undo the fp32 that its family asks for."""
-        with torch.autocast(self._all_counts.device.type, enabled=False):
-            output = forward(*map(_widened, inputs), **{k: _widened(v) for k, v in named.items()})
-        if self._outputs is not None:
-            self._outputs.append((name, output))
-        return output
+    def _take_outputs(self) -> list[tuple[str, Any]]:
+        taken = [(name, each) for name, outputs in self._outputs.items() for each in outputs]
+        for outputs in self._outputs.values():
+            outputs.clear()
+        return taken
+
+
+def _route(
+    device: str, outputs: list[Any], forward: Callable[..., Any], /, *inputs: Any, **named: Any
+) -> Any:
+    """Runs a router without autocast, which would undo the fp32 that its family asks for."""
+    with torch.autocast(device, enabled=False):
+        output = forward(*map(_widened, inputs), **{k: _widened(v) for k, v in named.items()})
+    outputs.append(output)
+    return output
 
 
 def _widened(value: Any) -> Any:

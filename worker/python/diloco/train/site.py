@@ -33,7 +33,8 @@ from .architecture import (
     skeleton,
 )
 from .constants import load_constants
-from .micro_batch import does_not_fit, is_out_of_memory
+from .faults import is_out_of_memory
+from .micro_batch import does_not_fit
 from .placement import Machine, place, plan
 from .trainer import Trainer
 
@@ -72,7 +73,10 @@ def run_site(
             raise
         if "frozen" in description:
             load_constants(model, lambda name: _fetch(settings, ranks, attachment=name)["bytes"])
-        layout = f", as {ranks.size} {'shards' if placement.is_sharded else 'replicas'}"
+        layout = f", as {ranks.size // placement.shards} replicas"
+        if placement.is_sharded:
+            copies = f"{layout} of" if placement.shards < ranks.size else ", as"
+            layout = f"{copies} {placement.shards} shards"
         logger.info(
             "training %s with transformers %s on %s%s",
             model.config.model_type,

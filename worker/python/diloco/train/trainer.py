@@ -4,6 +4,7 @@ site.py creates one `Trainer` on each rank. The bridge owns the data and the loo
 trainer for one step or one validation batch at a time.
 """
 
+import functools
 import gc
 import math
 import zlib
@@ -11,20 +12,24 @@ from typing import Any
 
 import torch
 import torch.distributed as dist
-from torch.nn import functional
 
 from .._base.bridge import Message
 from .._base.log import logger
 from .._base.ranks import Ranks
 from .._model.parameters import Parameters
-from .._model.tensors import Selection, reshard
+from .._model.tensors import Selection
 from .architecture import Description, router_loss_factor
-from .micro_batch import MicroBatch, does_not_fit, is_out_of_memory
+from .attention import Attention
+from .compiling import Blocks, Compiler, backend_for
+from .faults import is_of_collective, is_out_of_memory
+from .loss import NOT_COUNTED, deferred_logits, summed_loss
+from .micro_batch import MicroBatch, does_not_fit
 from .optimizer import Optimizer, Step
 from .placement import Machine, Placement, has_bf16
 from .routers import Balancer
+from .utilisation import FlopCounter, peak_flops
+from .weights import Replica, Shards
 
-_NOT_COUNTED = -1  # A position with this target has no loss.
 _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this time.
 
 
@@ -39,20 +44,29 @@ class Trainer:
         self, model: Any, description: Description, machine: Machine, placement: Placement
     ) -> None:
         self._model = model
-        self._description = description
         self._machine = machine
         self._placement = placement
-        self._balancer = Balancer(model, description.get("routers", {}), description["is_new"])
+        self._routers = description.get("routers", {})
+        self._balancer = Balancer(model, self._routers, description["is_new"])
         # A run of format 1 keeps the auxiliary loss that transformers computes.
         self._router_factor = 0 if "routers" in description else router_loss_factor(model)
         self._has_bf16 = has_bf16(placement.device)
         self._optimizer: Optimizer | None = None
-        self._micro_batches: dict[int, MicroBatch] = {}  # The key is the length of a sequence.
-        self._recomputes = False
+        self._compiler = Compiler(backend_for(placement.device))
+        self._blocks = Blocks(model, self._compiler)
+        self._attention = Attention(model, placement.device.type == "cuda" and self._compiler.is_on)
+        self._flops = FlopCounter(model, description["active_parameters"])
+        # The key is the length of a sequence, and whether the passes use bf16.
+        self._micro_batches: dict[tuple[int, bool], MicroBatch] = {}
         self._seed = ""
 
     def attach(self, selection: Selection, ranks: Ranks) -> None:
         self._selection, self._ranks = selection, ranks
+        self._weights: Replica | Shards = (
+            Shards(self._model, self._routers)
+            if self._placement.is_sharded
+            else Replica(self._model, self._routers, ranks.size)
+        )
 
     def moments(self, name: str) -> Parameters:
         assert self._optimizer
@@ -68,8 +82,7 @@ class Trainer:
             if is_out_of_memory(error):
                 raise does_not_fit(self._placement, "the optimiser") from error
             # A collective fails when another rank has died, and the bridges know which.
-            is_collective = isinstance(error, dist.DistError) or _is_gloo(error)
-            failure = self._ranks.failure if is_collective else None
+            failure = self._ranks.failure if is_of_collective(error) else None
             if failure and (cause := failure(_FAILURE_SECONDS)):
                 self._ranks.is_broken = True
                 raise cause from error
@@ -87,11 +100,12 @@ class Trainer:
         assert optimizer
         self._model.train()
         loss_sum = self._passes(request, rows)
-        loss, squares = self._sum(torch.stack([loss_sum, optimizer.reduce_gradients()]))
+        self._weights.finish()
+        loss, squares = self._sum(torch.stack([loss_sum, optimizer.squared_norm()]))
+        is_narrow = self._is_narrow(request)
         load: Message = {}
         if math.isfinite(loss + squares):
-            is_narrow = request["bf16"] and self._has_bf16 and device.type == "cuda"
-            products = torch.bfloat16 if is_narrow else torch.float32
+            products = torch.bfloat16 if is_narrow and device.type == "cuda" else torch.float32
             optimizer.step(Step(**request["step"]), math.sqrt(squares), products)
             load = self._balancer.step(request["step"]["lr"])
         optimizer.zero_grad()
@@ -99,7 +113,9 @@ class Trainer:
         if device.type == "cuda":
             torch.cuda.synchronize(device)  # The bridge times the step.
             peak = torch.cuda.max_memory_allocated(device)
+        flops = self._flops.count(rows) / self._ranks.size
         return load | {
+            "seconds_at_peak": flops / peak_flops(device, is_narrow),
             "loss_sum": _for_json(loss),
             "grad_norm": _for_json(squares**0.5),
             "memory_bytes": peak,
@@ -110,8 +126,10 @@ class Trainer:
         self._model.eval()
         with torch.no_grad():
             (loss,) = self._sum(self._passes(request, rows)[None])
-        reshard(self._model)
         return {"loss_sum": _for_json(loss)}
+
+    def _is_narrow(self, request: Message) -> bool:
+        return bool(request["bf16"] and self._has_bf16)
 
     def _sum(self, values: torch.Tensor) -> list[float]:
         if self._ranks.size > 1:
@@ -127,38 +145,42 @@ class Trainer:
         own = rows.tensor_split(ranks.size, dim=1)[ranks.rank].to(self._placement.device).long()
         largest = math.ceil(sequences / ranks.size)
         micro_batch = self._micro_batch(request, length)
+        self._attention.choose(length, is_masked=len(rows) > 2)
         while True:
             count = math.ceil(largest / micro_batch.sequences)
-            self._prepare(request, micro_batch.recomputes)
+            self._prepare(request, micro_batch.recomputed)
             try:
-                parts = own.tensor_split(count, dim=1)
-                return torch.stack([self._pass(request, part) for part in parts]).sum()
+                losses = []
+                with self._weights.lent(self._is_narrow(request)):
+                    for number, part in enumerate(own.tensor_split(count, dim=1), 1):
+                        self._weights.before_pass(is_last=number == count)
+                        losses.append(self._pass(request, part))
+                return torch.stack(losses).sum()
             except (RuntimeError, MemoryError) as error:
                 if not is_out_of_memory(error):
                     raise
             # The exception has kept the failed pass's tensors until here.
             micro_batch.shrink(math.ceil(largest / count))
+            self._balancer.reset()
             gc.collect()
             torch.cuda.empty_cache()  # NCCL allocates outside PyTorch's cache.
 
     def _micro_batch(self, request: Message, length: int) -> MicroBatch:
-        if length not in self._micro_batches:
-            self._micro_batches[length] = MicroBatch(
-                self._description, self._machine, self._placement, self._ranks, length
-            )
+        key = (length, self._is_narrow(request))
+        if key not in self._micro_batches:
+            self._micro_batches[key] = MicroBatch(self._machine, self._placement, self._ranks, *key)
+            logger.info("passes of %d tokens a sequence use %s", length, self._micro_batches[key])
             if request["bf16"] and not self._has_bf16:
                 logger.warning("%s has no bf16, so it computes in fp32", self._placement.device)
-        return self._micro_batches[length]
+        return self._micro_batches[key]
 
-    def _prepare(self, request: Message, recomputes: bool) -> None:
+    def _prepare(self, request: Message, recomputed: int) -> None:
         if not self._model.training:
             return
         assert self._optimizer
         self._optimizer.zero_grad()
         self._balancer.reset()
-        if recomputes and not self._recomputes:
-            self._recomputes = True
-            self._model.activation_checkpointing_enable({"use_reentrant": False})
+        self._blocks.recomputed = recomputed
         # Dropout depends on nothing that a restart could lose.
         torch.manual_seed(zlib.crc32(f"{self._seed} {request['position']}".encode()))
 
@@ -169,42 +191,36 @@ class Trainer:
             return rows.new_zeros((), dtype=torch.float64)
         if not share:  # The other ranks need this one's weights, so it makes a pass of no weight.
             rows = rows.new_zeros((2, 1, rows.size(2)))
-            rows[1] = _NOT_COUNTED
+            rows[1] = NOT_COUNTED
         ids, targets, *positions = rows
         inputs: dict[str, object] = {"position_ids": positions[0]} if positions else {}
         balances = self._model.training and self._router_factor > 0
         if hasattr(self._model.config, "output_router_logits"):
             inputs["output_router_logits"] = balances
-        is_narrow = request["bf16"] and self._has_bf16
+        # FSDP2 averages the ranks' gradients.
+        scale = self._ranks.size if self._placement.is_sharded else 1
+        # The loss is the model's output, since FSDP2 begins its backward pass at that.
+        to_loss = functools.partial(self._loss, request, targets, scale)
         with (
             self._balancer.watching(len(ids) if share and self._model.training else 0) as losses,
-            torch.autocast(rows.device.type, torch.bfloat16, enabled=is_narrow),
+            torch.autocast(rows.device.type, torch.bfloat16, enabled=self._is_narrow(request)),
+            deferred_logits(self._model),
+            self._model.register_forward_hook(to_loss, prepend=True),
         ):
-            output = self._model(input_ids=ids, use_cache=False, **inputs)
-        logits, targets = output.logits.flatten(0, 1).float(), targets.flatten()
-        router_loss = getattr(output, "aux_loss", None) if balances else None
-        del output
-        loss = functional.cross_entropy(logits, targets, ignore_index=_NOT_COUNTED, reduction="sum")
+            loss, objective, router_loss = self._model(input_ids=ids, use_cache=False, **inputs)
         if self._model.training:
-            objective = loss / request["tokens"]
-            if request["z_loss"]:
-                squares = logits.logsumexp(-1).square() * (targets != _NOT_COUNTED)
-                objective = objective + squares.sum() * (request["z_loss"] / request["tokens"])
-            if router_loss is not None:
-                objective = objective + router_loss * (self._router_factor * share)
+            if balances and router_loss is not None:
+                objective = objective + router_loss * (scale * self._router_factor * share)
             if losses:
-                objective = objective + torch.stack(losses).sum() / request["shape"][1]
-            del logits
-            # FSDP2 averages the ranks' gradients.
-            torch.autograd.backward(
-                objective * (self._ranks.size if self._placement.is_sharded else 1)
-            )
-        return loss.detach().double()
+                objective = objective + torch.stack(losses).sum() * (scale / request["shape"][1])
+            objective.backward()
+        return loss.double()  # type: ignore[no-any-return]
 
-
-def _is_gloo(error: BaseException) -> bool:
-    """Gloo's errors have no class of their own."""
-    return "gloo" in str(error)
+    def _loss(self, request: Message, targets: torch.Tensor, scale: float, *call: Any) -> Any:
+        output, z_loss = call[-1], request.get("z_loss", 0)
+        scale /= request.get("tokens", 1)
+        sums = summed_loss(output.logits, targets, z_loss, scale, self._compiler)
+        return *sums, getattr(output, "aux_loss", None)
 
 
 def _for_json(value: float) -> float | None:

@@ -7,7 +7,7 @@ new model of which a part would stay random.
 import contextlib
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import torch
@@ -19,7 +19,7 @@ from torch.utils.weak import WeakIdKeyDictionary
 from .._export.pretrained import _MOST_FROZEN_BYTES
 from .._model.tensors import listed_names
 from . import measure
-from .architecture import Router, UsageError, build, set_roles
+from .architecture import Router, UsageError, set_roles
 from .find_routers import candidates, fill_tables, find_routers, overridden_loss
 
 # Some parts, such as those that compress the context, act only on longer sequences.
@@ -39,7 +39,9 @@ def resize_vocabulary(config: Any, size: int) -> None:
     config.vocab_size = size
 
 
-def examine(model: Any, is_new: bool, runs_code: bool) -> tuple[dict[str, Router], list[str]]:
+def examine(
+    model: Any, is_new: bool, build_another: Callable[[], Any]
+) -> tuple[dict[str, Router], list[str]]:
     """Returns the routers and the names of the frozen parameters, and gives both their roles."""
     if is_new:
         fill_tables(model)
@@ -50,7 +52,7 @@ def examine(model: Any, is_new: bool, runs_code: bool) -> tuple[dict[str, Router
         frozen = sorted(idle - {router["bias"] for router in routers.values()})
         _check_balanced(model, routers, is_new)
         if is_new and frozen:
-            _check_nothing_stays_random(model, frozen, runs_code)
+            _check_nothing_stays_random(model, frozen, build_another)
     if sum(model.get_parameter(name).nbytes for name in frozen) > _MOST_FROZEN_BYTES:
         raise UsageError(
             f"{_parts(frozen)} would be frozen, but a run carries at most "
@@ -184,7 +186,9 @@ def _tensors(tree: Any) -> list[torch.Tensor]:
 
 
 @torch.no_grad()
-def _check_nothing_stays_random(model: Any, frozen: list[str], runs_code: bool) -> None:
+def _check_nothing_stays_random(
+    model: Any, frozen: list[str], build_another: Callable[[], Any]
+) -> None:
     """A frozen parameter is harmless if it has no influence, or is the same in every new model."""
     with _Influence({name: model.get_parameter(name) for name in frozen}) as influence:
         logits = model(
@@ -192,7 +196,7 @@ def _check_nothing_stays_random(model: Any, frozen: list[str], runs_code: bool) 
         ).logits
     if not (used := sorted(influence.deciding.union(influence.sources.get(logits, ())))):
         return
-    other = build(model.config, runs_code)
+    other = build_another()
     random = [n for n in used if not model.get_parameter(n).equal(other.get_parameter(n))]
     if random:
         raise UsageError(

@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 import torch
+from torch._guards import active_fake_mode
 from torch._subclasses.fake_tensor import FakeTensorMode
 from transformers import masking_utils
 
@@ -40,7 +41,7 @@ _STEP = {"lr": 1e-4, "beta1": 0.9, "beta2": 0.95, "eps": 1e-8, "weight_decay": 0
 def without_values() -> Iterator[None]:
     """Makes all new tensors fake, and the model behave as with one document in each sequence."""
     with (
-        FakeTensorMode(allow_non_fake_inputs=True),
+        active_fake_mode() or FakeTensorMode(allow_non_fake_inputs=True),
         mock.patch.object(masking_utils, "find_packed_sequence_indices", lambda _: None),
         mock.patch.object(masking_utils, "is_tracing", lambda *_: False),
         mock.patch("torch.utils.swap_tensors", lambda *_: None),

@@ -5,7 +5,7 @@ set(short_tests equivalence_test run_test failure_test loops_test examples_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
   long_runs_test one_round_test boxes_test layouts_test sites_test doctor_test mapping_test entries_test
   supervision_test package_test buffers_test overlap_test overlapped_steps_test settings_test
-  scratch_test train_test mixtures_test permissions_test
+  scratch_test train_test mixtures_test step_test permissions_test
   checkpoint_layout_test.Cuts checkpoint_layout_test.Exports)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
@@ -13,7 +13,7 @@ add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -
 add_test(NAME python_install COMMAND ${unittest} install_test)
 add_test(NAME python_sites COMMAND ${unittest} long_sites)
 add_test(NAME python_torchrun COMMAND ${unittest} torchrun_test)
-add_test(NAME python_families COMMAND ${unittest} families_test balance_test)
+add_test(NAME python_families COMMAND ${unittest} families_test balance_test placements_test)
 set_tests_properties(python python_adapters python_inductor python_install python_sites
   python_torchrun python_families PROPERTIES
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}

@@ -27,6 +27,10 @@ struct TransformersModel {
   // The key of config.json that states the context. It is empty if the shape of
   // a tensor depends on the context.
   std::string context_key = {};
+  // What one token keeps in bf16, and what it adds for each token of its
+  // sequence. Format 1 of trainer.json has neither.
+  int64_t activation_bytes = 0;
+  int64_t score_bytes = 0;
 
   friend bool operator==(const TransformersModel&,
                          const TransformersModel&) = default;

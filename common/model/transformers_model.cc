@@ -86,6 +86,12 @@ absl::Status ApplyTrainerJson(absl::string_view text, ModelConfig& model) {
       .recomputed_activations =
           in.Count("recomputed_activations", 0, kMaxActivations),
       .context_key = in.Text("context_key")};
+  if (root.contains("activation_bytes")) {
+    model.transformers->activation_bytes =
+        in.Count("activation_bytes", 0, kMaxActivations);
+    model.transformers->score_bytes =
+        in.Count("score_bytes", 0, kMaxActivations);
+  }
   return in.status();
 }
 

@@ -44,6 +44,7 @@ def without_values() -> Iterator[None]:
         active_fake_mode() or FakeTensorMode(allow_non_fake_inputs=True),
         mock.patch.object(masking_utils, "find_packed_sequence_indices", lambda _: None),
         mock.patch.object(masking_utils, "is_tracing", lambda *_: False),
+        mock.patch("diloco.train.norms._is_plain", return_value=True),
         mock.patch("torch.utils.swap_tensors", lambda *_: None),
         mock.patch.object(torch.nn.Module, "_apply", _replace_tensors),
     ):

@@ -101,6 +101,20 @@ class Meter(TorchDispatchMode):
         self.sums["seconds"] += max(flops / rate, moved / MEMORY)
 
 
+class FusedNorm(torch.autograd.Function):
+    """Has the memory and the traffic of CUDA's RMS norm, but not its values."""
+
+    @staticmethod
+    def forward(context: Any, x: torch.Tensor, weight: torch.Tensor) -> torch.Tensor:
+        context.save_for_backward(x, weight)
+        return x * weight
+
+    @staticmethod
+    def backward(context: Any, gradient: torch.Tensor) -> Any:
+        x, weight = context.saved_tensors
+        return gradient * x, weight.clone()
+
+
 @dataclasses.dataclass
 class Subject:
     model: Any
@@ -108,6 +122,7 @@ class Subject:
     sequences: int
     set_up: str
     estimate: float = 0
+    token_flops: float = 0
 
 
 def ours(shape: dict[str, Any], changes: list[str], sequences: int) -> Subject:
@@ -128,6 +143,8 @@ def ours(shape: dict[str, Any], changes: list[str], sequences: int) -> Subject:
         placed = dataclasses.replace(planned, device=torch.device("cpu"))
         placement.place(model, placed, ranks)
         made = trainer.Trainer(model, description, own, placed)
+    for norm, forward in trainer.fused_forwards(model).items():  # A site on a GPU does this.
+        norm.forward = forward
     made.attach(mock.Mock(), ranks)
     made._blocks.recomputed = batch.recomputed
     rows = torch.zeros(2, batch.sequences, LENGTH, dtype=torch.long)
@@ -139,7 +156,10 @@ def ours(shape: dict[str, Any], changes: list[str], sequences: int) -> Subject:
 
     estimate = planned.estimate.state(planned.shards, True)
     estimate += batch.sequences * planned.estimate.sequence(LENGTH, batch.recomputed, True)
-    return Subject(model, run_pass, batch.sequences, f"{planned.shards} shards, {batch}", estimate)
+    with unset_fake_temporarily():
+        flops = made._flops.count(torch.zeros(2, 1, LENGTH)) / LENGTH
+    set_up = f"{planned.shards} shards, {batch}"
+    return Subject(model, run_pass, batch.sequences, set_up, estimate, flops)
 
 
 def titan(name: str, changes: list[str], sequences: int) -> Subject:
@@ -216,12 +236,16 @@ def trace(argument: str) -> None:
     report += f"; gathered {sums['gathered'] / 1e9:.2f} GB, reduced {sums['reduced'] / 1e9:.2f} GB"
     if "compiled" not in changes:  # Nothing is fused here.
         linked = (sums["gathered"] + sums["reduced"]) * (RANKS - 1) / RANKS / NVLINK
-        report += f"; {tokens / max(linked, sums['seconds']):.0f} tokens/s"
+        rate = tokens / max(linked, sums["seconds"])
+        report += f"; {rate:.0f} tokens/s"
+        if subject.token_flops:
+            report += f", MFU {rate * subject.token_flops / PEAK:.1%}"
     print(report, flush=True)
 
 
 def main() -> None:
     dist.init_process_group("fake", store=FakeStore(), rank=0, world_size=RANKS)
+    torch.nn.functional.rms_norm = lambda x, _shape, weight, _eps: FusedNorm.apply(x, weight)
     if any("titan" in each for each in sys.argv[1:]):
         give_titan_kernels()
     for argument in sys.argv[1:]:
@@ -230,34 +254,21 @@ def main() -> None:
 
 
 def give_titan_kernels() -> None:
-    """torchtitan imports only with a GPU, and its attention and its norm are kernels for one."""
+    """torchtitan imports only with a GPU, and its attention is a kernel for one."""
     sys.modules["torchtitan.models.common.attn_gym"] = mock.MagicMock()
     import torchtitan.tools.utils
 
     torchtitan.tools.utils.device_type = "cpu"
     from torchtitan.models.common.attention.attention import VarlenInnerAttention
 
-    def attend(_self: Any, *heads: Any, scale: Any, **_: Any) -> Any:
+    def attend(self: Any, q_THK: Any, k_THK: Any, v_THV: Any, *, scale: Any, **_: Any) -> Any:
+        heads = (q_THK, k_THK, v_THV)
         q, k, v = (each.unflatten(0, (-1, LENGTH)).transpose(1, 2) for each in heads)
         fused = torch.nn.functional.scaled_dot_product_attention
         mixed = fused(q, k, v, is_causal=True, scale=scale, enable_gqa=True)
         return mixed.transpose(1, 2).flatten(0, 1)
 
-    class FusedNorm(torch.autograd.Function):
-        """Has the memory and the traffic of CUDA's kernel, but not its values."""
-
-        @staticmethod
-        def forward(context: Any, x: torch.Tensor, weight: torch.Tensor) -> torch.Tensor:
-            context.save_for_backward(x, weight)
-            return x * weight
-
-        @staticmethod
-        def backward(context: Any, gradient: torch.Tensor) -> Any:
-            x, weight = context.saved_tensors
-            return gradient * x, weight.clone()
-
     VarlenInnerAttention.forward = attend
-    torch.nn.functional.rms_norm = lambda x, _shape, weight, _eps: FusedNorm.apply(x, weight)
 
 
 if __name__ == "__main__":

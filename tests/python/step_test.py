@@ -9,7 +9,7 @@ import torch
 import train_test
 from transformers_run import LLAMA, SHAPES
 
-from diloco.train import attention, faults, loss, memory, on_disk, site, trainer, utilisation
+from diloco.train import attention, faults, loss, memory, norms, on_disk, site, trainer, utilisation
 
 GPT_OSS = LLAMA | {"model_type": "gpt_oss", "num_local_experts": 4, "num_experts_per_tok": 2}
 GEMMA2 = LLAMA | {"model_type": "gemma2", "final_logit_softcapping": 0.5, "sliding_window": 8}
@@ -121,6 +121,14 @@ class Step(Case):
             place = train_test.placement.Placement(train_test.CPU, needed, 1, estimate)
             chosen = trainer.MicroBatch(train_test.machine(), place, train_test.Ranks(), 512, True)
             self.assertEqual((chosen.sequences, chosen.recomputed), (1, blocks))
+
+    def test_only_plain_norms_are_fused(self) -> None:
+        for shape, count in ((LLAMA, 5), (GEMMA2, 0)):  # Gemma adds 1 to its weights.
+            _, model = self.trainer(shape)
+            found, x = norms.fused_forwards(model), torch.randn(3, 32)
+            self.assertEqual(len(found), count)
+            for norm, forward in found.items():
+                torch.testing.assert_close(forward(x), norm(x))
 
     def test_flops_follow_windows_and_documents(self) -> None:
         model = site.build_model({"config": json.dumps(SHAPES["olmo3"])}, None)

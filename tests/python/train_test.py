@@ -12,7 +12,7 @@ import support  # noqa: F401  (It puts the package and the harness on the path.)
 import torch
 import transformers
 from safetensors import safe_open
-from torch.distributed.tensor import DTensor, Shard, distribute_tensor
+from torch.distributed.tensor import DTensor, distribute_tensor
 from transformers_run import LLAMA, SHAPES
 
 from diloco import TemporaryDilocoError
@@ -201,7 +201,8 @@ class TrainerCase(Case):
         constants.load_constants(model, lambda name: files.get(f"diloco.file.{name}", b""))
         for name, held in model.state_dict().items():
             if name in weights and isinstance(held, DTensor):
-                held.copy_(distribute_tensor(weights[name].float(), held.device_mesh, [Shard(0)]))
+                layout = (held.device_mesh, held.placements)
+                held.copy_(distribute_tensor(weights[name].float(), *layout))
             elif name in weights:
                 held.copy_(weights[name])
         made = trainer.Trainer(model, description, own, place)

@@ -59,6 +59,7 @@ absl::StatusOr<StepResult> TransformersReplica::Step(const Batch& batch,
   result.loss = NumberOrNan(reply.at("loss_sum")) / static_cast<double>(tokens);
   result.grad_norm = NumberOrNan(reply.at("grad_norm"));
   result.skipped = !std::isfinite(result.loss + result.grad_norm);
+  result.seconds_at_peak = reply.value("seconds_at_peak", 0.0);
   reply.at("memory_bytes").get_to(result.memory_bytes);
   reply.at("memory_total_bytes").get_to(result.memory_total_bytes);
   result.expert_load = reply.value("expert_load", 0.0);

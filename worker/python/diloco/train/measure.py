@@ -4,16 +4,20 @@ initial.py stores the results in trainer.json. They serve to estimate memory, to
 length, and to decide whether documents can be masked.
 """
 
+import contextlib
 import copy
+import functools
 from collections.abc import Iterable
 from typing import Any
 
 import torch
 from torch import nn
+from torch.utils.checkpoint import checkpoint
 
 from .architecture import blocks_of, skeleton, stacked_experts
 from .attention import chunk_eager_attention
 from .loss import deferred_logits
+from .norms import fused_forwards
 from .weights import narrow_parameters, replaced
 
 _TOKENS = 64
@@ -84,11 +88,15 @@ def activations(model: Any, routers: Iterable[str]) -> dict[str, int]:
 
     chunk_eager_attention(model)
     with (
+        contextlib.ExitStack() as stack,
         replaced(model, copies),
         deferred_logits(model),
         torch.autocast("cpu", torch.bfloat16),
         torch.autograd.graph.saved_tensors_hooks(note, lambda nothing: nothing),
     ):
+        for norm, forward in fused_forwards(model).items():  # A GPU's kernel keeps only the input.
+            vars(norm)["forward"] = functools.partial(checkpoint, forward, use_reentrant=False)
+            stack.callback(delattr, norm, "forward")
         model(input_ids=ids, use_cache=False)
     sizes = [(t.untyped_storage().nbytes(), t.itemsize, square) for t, square in saved.values()]
     values = sum(size // item for size, item, square in sizes if not square) // length

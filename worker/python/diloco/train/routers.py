@@ -78,11 +78,11 @@ class Balancer:
         self._counts = dict(zip(routers, torch.split(self._all_counts, self._sizes), strict=True))
         self._recent = torch.zeros(sum(self._sizes))
         self._collapsed_steps = dict.fromkeys(routers, 0)
-        # A compiled block serves all layers only if its router does not know its own name.
-        self._outputs: dict[str, list[Any]] = {name: [] for name in routers}
-        for name, outputs in self._outputs.items():
-            module = model.get_submodule(name)
-            module.forward = functools.partial(_route, device.type, outputs, module.forward)
+        # A router keeps its own outputs, so that one compiled block can serve all layers.
+        self._modules: dict[str, Any] = {name: model.get_submodule(name) for name in routers}
+        for module in self._modules.values():
+            module.forward = functools.partial(_route, device.type, module, module.forward)
+            module.routed = ()
 
     def reset(self) -> None:
         self._all_counts.zero_()
@@ -142,19 +142,19 @@ class Balancer:
         return int((loads < _IDLE_LOAD).sum()) >= max(1, threshold)
 
     def _take_outputs(self) -> list[tuple[str, Any]]:
-        taken = [(name, each) for name, outputs in self._outputs.items() for each in outputs]
-        for outputs in self._outputs.values():
-            outputs.clear()
+        taken = [(name, each) for name, module in self._modules.items() for each in module.routed]
+        for module in self._modules.values():
+            module.routed = ()
         return taken
 
 
 def _route(
-    device: str, outputs: list[Any], forward: Callable[..., Any], /, *inputs: Any, **named: Any
+    device: str, module: Any, forward: Callable[..., Any], /, *inputs: Any, **named: Any
 ) -> Any:
     """Runs a router without autocast, which would undo the fp32 that its family asks for."""
     with torch.autocast(device, enabled=False):
         output = forward(*map(_widened, inputs), **{k: _widened(v) for k, v in named.items()})
-    outputs.append(output)
+    module.routed = (*module.routed, output)
     return output
 
 

@@ -24,6 +24,7 @@ from .compiling import Blocks, Compiler, backend_for
 from .faults import is_of_collective, is_out_of_memory
 from .loss import NOT_COUNTED, deferred_logits, summed_loss
 from .micro_batch import MicroBatch, does_not_fit
+from .norms import fused_forwards
 from .optimizer import Optimizer, Step
 from .placement import Machine, Placement, has_bf16
 from .routers import Balancer
@@ -52,6 +53,9 @@ class Trainer:
         self._router_factor = 0 if "routers" in description else router_loss_factor(model)
         self._has_bf16 = has_bf16(placement.device)
         self._optimizer: Optimizer | None = None
+        if placement.device.type == "cuda":
+            for norm, forward in fused_forwards(model).items():
+                vars(norm)["forward"] = forward
         self._compiler = Compiler(backend_for(placement.device))
         self._blocks = Blocks(model, self._compiler)
         self._attention = Attention(model, placement.device.type == "cuda" and self._compiler.is_on)

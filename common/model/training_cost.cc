@@ -45,21 +45,52 @@ uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode) {
 
 namespace {
 
+int64_t NamedLayers(const ModelConfig& model) {
+  return std::max<int64_t>(CountLayers(*model.named_tensors), 1);
+}
+
+// Returns the bytes of a pass over one sequence, by the formula of
+// worker/python/diloco/train/memory.py.
+uint64_t TransformersSequenceBytes(const ModelConfig& model, int64_t length,
+                                   TrainingMode mode) {
+  const TransformersModel& measured = *model.transformers;
+  const auto values =
+      static_cast<double>(std::max<int64_t>(measured.activations, 1));
+  const auto tokens = static_cast<double>(length);
+  double kept = 4 * values;
+  if (mode.gpu && mode.bf16) {
+    kept = measured.activation_bytes > 0
+               ? static_cast<double>(measured.activation_bytes)
+               : 3 * values;
+  }
+  kept += tokens * static_cast<double>(measured.score_bytes);
+  if (mode.recompute) {
+    // A block's gradients are about as large as what it keeps.
+    kept *= std::min(
+        1.0, static_cast<double>(measured.recomputed_activations) / values +
+                 1 / static_cast<double>(NamedLayers(model)));
+  }
+  // An eighth of the logits exists at a time, with 8 bytes for each.
+  return static_cast<uint64_t>(
+      std::min(1e18, tokens * (kept + static_cast<double>(model.vocab))));
+}
+
 uint64_t AdamWStateBytes(const ModelConfig& model, int64_t elements,
                          TrainingMode mode, int ranks, Sharding sharding) {
   if (ranks == 1 || sharding == Sharding::kNone)
     return TrainingStateBytes(elements, mode);
   const bool narrow = mode.gpu && mode.bf16;
   if (model.transformers) {
-    // FSDP2 gathers the weights and gradients of the embeddings and two blocks.
+    // FSDP2 has the embeddings and a few blocks whole, and their gradients.
+    // worker/python/diloco/train/memory.py has the same formula.
     int64_t ends = 0;
     for (const TensorDecl& tensor : *model.named_tensors) {
       if (!tensor.shape.empty() && tensor.shape[0] == model.vocab)
         ends += ProductOf(tensor.shape);
     }
-    const int64_t layers =
-        std::max<int64_t>(CountLayers(*model.named_tensors), 2);
-    return 8 * (ends + (elements - ends) * 2 / layers) + 16 * elements / ranks;
+    const int64_t block = (elements - ends) / NamedLayers(model);
+    return (narrow ? 2 : 4) * (ends + 4 * block) + 4 * block +
+           16 * elements / ranks;
   }
   const int64_t working = elements * (narrow ? 2 : 4);
   if (sharding == Sharding::kOptimizer)
@@ -90,13 +121,7 @@ uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
 
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
                          TrainingMode mode) {
-  if (model.transformers) {
-    // The logits, their logarithms and their gradients are whole, and in fp32.
-    const int64_t kept = mode.recompute
-                             ? model.transformers->recomputed_activations
-                             : model.transformers->activations;
-    return tokens * (kept * (mode.gpu && mode.bf16 ? 3 : 4) + 12 * model.vocab);
-  }
+  if (model.transformers) return TransformersSequenceBytes(model, tokens, mode);
   const int64_t q = model.heads * model.head_dim;
   const int64_t kv = model.kv_heads * model.head_dim;
   const int64_t block = 4 * model.hidden + 2 * q + 2 * kv + 3 * model.ffn +

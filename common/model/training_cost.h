@@ -35,7 +35,8 @@ uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode);
 uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
                         TrainingMode mode, int ranks, Sharding sharding);
 
-// Returns the peak activation memory for a micro-batch of `tokens`.
+// Returns the peak activation memory for a micro-batch of `tokens`. For the
+// trainer `transformers`, the tokens are one sequence.
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
                          TrainingMode mode);
 

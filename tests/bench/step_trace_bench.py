@@ -15,6 +15,7 @@ each operator's FLOPs or bytes at assumed rates of an H100, and omits the optimi
 """
 
 import dataclasses
+import functools
 import sys
 import types
 import weakref
@@ -162,12 +163,23 @@ def ours(shape: dict[str, Any], changes: list[str], sequences: int) -> Subject:
     return Subject(model, run_pass, batch.sequences, set_up, estimate, flops)
 
 
+@functools.cache
+def titan_context() -> Any:
+    from torchtitan.config.parallelism import ParallelismConfig
+    from torchtitan.distributed.parallelism_context import ParallelismContext
+
+    topology = types.SimpleNamespace(world_size=RANKS, real_pp_group_for_fake_spmd=None)
+    with unset_fake_temporarily():
+        context = ParallelismContext.from_config(ParallelismConfig(), topology, dump_folder="")
+        context.build_mesh()
+    return context
+
+
 def titan(name: str, changes: list[str], sequences: int) -> Subject:
     from torchtitan.components.loss import ChunkedLossWrapper, CrossEntropyLoss
     from torchtitan.config.configs import PrecisionConfig
     from torchtitan.config.parallelism import ParallelismConfig
     from torchtitan.distributed import activation_remat
-    from torchtitan.distributed.parallelism_context import ParallelismContext
     from torchtitan.models import llama3, qwen3
 
     layout, tokens = ParallelismConfig(), sequences * LENGTH
@@ -176,10 +188,7 @@ def titan(name: str, changes: list[str], sequences: int) -> Subject:
     config.local_compile.regions = []
     policies = {"remat": "DefaultActivationRematConfig", "full": "FullActivationRematConfig"}
     remat = next((getattr(activation_remat, policies[c])() for c in changes if c in policies), None)
-    topology = types.SimpleNamespace(world_size=RANKS, real_pp_group_for_fake_spmd=None)
-    with unset_fake_temporarily():
-        context = ParallelismContext.from_config(layout, topology, dump_folder="")
-        context.build_mesh()
+    context = titan_context()
     with context.activate_spmd(), torch.device("meta"):
         model = config.build()
     model.parallelize(
@@ -268,7 +277,13 @@ def give_titan_kernels() -> None:
         mixed = fused(q, k, v, is_causal=True, scale=scale, enable_gqa=True)
         return mixed.transpose(1, 2).flatten(0, 1)
 
+    def placeholder(described: Any, _message: str, requires_grad: bool = False) -> Any:
+        """The library's own has a storage without memory, which no fake tensor accepts."""
+        nothing = torch.empty((), dtype=described.dtype).expand(described.shape)
+        return nothing.requires_grad_(requires_grad)
+
     VarlenInnerAttention.forward = attend
+    mock.patch("torch_remat._api._make_placeholder_tensor", placeholder).start()
 
 
 if __name__ == "__main__":

@@ -133,14 +133,14 @@ class Sweep(train_test.TrainerCase):
         file = safe_open(self.home / "initial.safetensors", "pt")
         description = json.loads(file.metadata()["diloco.file.trainer.json"])
         weights = {name: file.get_tensor(name).clone() for name in file.keys()}
-        made, model = self.site(description, weights)
+        made, model = self.site(description, weights, recompute=True)
         routers = description["routers"].values()
         biases = {each["bias"]: model.get_buffer(each["bias"]) for each in routers if each["bias"]}
         tensors = dict(model.named_parameters()) | biases
         before = {name: values.detach().clone() for name, values in tensors.items()}
         for number in (1, 2, 3):
             step = {"number": number, "position": number, "lr": 1e-2, "weight_decay": 0}
-            reply = self.step(made, bf16=number == 3 and bool(routers), **step)
+            reply = self.step(made, bf16=number == 3, **step)
             self.assertIsNotNone(reply["loss_sum"])
         same = [name for name, now in tensors.items() if now.numel() and now.equal(before[name])]
         self.assertEqual(sorted(same), description["frozen"])

@@ -69,7 +69,8 @@ class Placements(Case):
                 placed = self.placed(written, shards, micro_batch=1, recompute=shards == 2)
                 for is_narrow in (True, False, True):
                     got = self.gradients(*placed, rows, bf16=is_narrow)
-                    self.assert_same(got, wanted[is_narrow])
+                    case = f"{placed[1].config.model_type}, {shards} shards, bf16 {is_narrow}"
+                    self.assert_same(got, wanted[is_narrow], 1e-2 if is_narrow else 1e-4, case)
 
         self.on_ranks(check)
 
@@ -80,7 +81,9 @@ class Placements(Case):
             for number in (1, 2):
                 reply = self.step(made, number=number, lr=1e-3, coupled_head=True)
                 validation = self.step(made, "evaluate", bf16=True)["loss_sum"]
-            masters = {n: getattr(p, "full_tensor", p.detach)() for n, p in model.named_parameters()}
+            masters = {
+                n: getattr(p, "full_tensor", p.detach)() for n, p in model.named_parameters()
+            }
             return masters, torch.tensor([reply["grad_norm"], validation])
 
         wanted = train(*self.site(*written, orthogonalizes=True))

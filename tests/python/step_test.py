@@ -38,12 +38,12 @@ class Case(train_test.TrainerCase):
         rows[1, 0, 3:9] = -1
         return rows
 
-    def assert_same(self, got: Any, wanted: Any, tolerance: float = 1e-4) -> None:
-        self.assertAlmostEqual(got[0] / wanted[0], 1, delta=tolerance / 10)
+    def assert_same(self, got: Any, wanted: Any, tolerance: float = 1e-4, case: str = "") -> None:
+        self.assertAlmostEqual(got[0] / wanted[0], 1, delta=tolerance / 10, msg=case)
         floor = 1e-2 * torch.nn.utils.get_total_norm(wanted[1].values())
         for name, gradient in wanted[1].items():
             error = (got[1][name] - gradient).norm() / (gradient.norm() + floor)
-            self.assertLess(error, tolerance, name)
+            self.assertLess(error, tolerance, f"{name} {case}")
 
 
 class Loss(Case):

@@ -5,6 +5,7 @@
 
 #include "absl/strings/match.h"
 #include "common/model/named_tensors.h"
+#include "common/model/training_cost.h"
 #include "nlohmann/json.hpp"
 #include "tests/support/catch.h"
 
@@ -26,6 +27,18 @@ TEST_CASE("trainer.json gives the model's vocabulary, tokens and costs") {
   CHECK(model.eos_ids == std::vector{2, 7});
   CHECK(model.transformers ==
         TransformersModel{true, false, 5000, 90, 30, "n_ctx"});
+}
+
+TEST_CASE("the memory of a sequence includes the scores of its attention") {
+  auto root = nlohmann::json::parse(kFormatOne);
+  root["activation_bytes"] = 200;
+  root["score_bytes"] = 6;
+  ModelConfig model;
+  REQUIRE(ApplyTrainerJson(root.dump(), model).ok());
+  CHECK(ActivationBytes(model, 64, {.gpu = true, .bf16 = true}) ==
+        uint64_t{64} * (200 + 64 * 6 + 300));
+  CHECK(ActivationBytes(model, 64, {}) ==
+        uint64_t{64} * (4 * 90 + 64 * 6 + 300));
 }
 
 TEST_CASE("trainer.json with a missing or a wrong value names the key") {

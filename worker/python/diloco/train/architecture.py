@@ -198,7 +198,7 @@ def set_roles(model: nn.Module, routers: dict[str, Router], frozen: list[str]) -
 
 
 def blocks_of(model: Any) -> list[nn.Module]:
-    """Returns the outermost modules that transformers itself would not split, or would recompute."""
+    """Returns the outermost modules that transformers would recompute, or would not split."""
     from transformers.modeling_layers import GradientCheckpointingLayer
 
     kinds, blocks, inside = model._no_split_modules or (), [], "."

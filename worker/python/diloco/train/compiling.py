@@ -7,6 +7,7 @@ pass continues, so a rank never leaves the others alone in a collective.
 import functools
 import importlib.util
 from collections.abc import Callable, Hashable
+from contextlib import nullcontext
 from typing import Any
 
 import torch
@@ -37,6 +38,10 @@ def first_line(error: Exception) -> str:
     return f"{type(cause).__name__}: {str(cause).strip().partition(chr(10))[0][:200]}"
 
 
+def _call(function: Callable[..., Any], *inputs: Any) -> Any:
+    return function(*inputs)
+
+
 class Compiler:
     """Calls functions in their compiled form, unless one of the same kind has failed."""
 
@@ -53,9 +58,9 @@ class Compiler:
             torch._functorch.config.force_non_lazy_backward_lowering = True
 
     def call(
-        self, kind: Hashable, function: Callable[..., Any], *inputs: Any, recomputes: bool = False
+        self, kind: Hashable, function: Callable[..., Any], *inputs: Any, run: Any = _call
     ) -> Any:
-        run: Any = functools.partial(checkpoint, use_reentrant=False) if recomputes else _call
+        """`run` gets the chosen form of the function, and the inputs."""
         if not self._backend or kind in self.failed:
             return run(function, *inputs)
         if function not in self._compiled:
@@ -76,9 +81,13 @@ class Compiler:
 class Blocks:
     """Takes over the forward pass of each block in training. FSDP2's hooks stay outside it."""
 
-    def __init__(self, model: Any, compiler: Compiler) -> None:
+    def __init__(self, model: Any, compiler: Compiler, recomputing: Callable[[], Any]) -> None:
+        """Each recomputation runs in a context that `recomputing` returns."""
         self.recomputed = 0  # So many blocks, from the first on, keep only their inputs.
         self._compiler = compiler
+        self._checkpoint = functools.partial(
+            checkpoint, use_reentrant=False, context_fn=lambda: (nullcontext(), recomputing())
+        )
         for index, block in enumerate(blocks_of(model)):
             kind = tuple(type(module).__name__ for module in block.modules())
             own = functools.partial(_call_with_names, block.forward)
@@ -87,11 +96,8 @@ class Blocks:
     def _forward(self, index: int, kind: Hashable, own: Any, /, *inputs: Any, **named: Any) -> Any:
         if not torch.is_grad_enabled():
             return own(named, *inputs)
-        return self._compiler.call(kind, own, named, *inputs, recomputes=index < self.recomputed)
-
-
-def _call(function: Callable[..., Any], *inputs: Any) -> Any:
-    return function(*inputs)
+        run = self._checkpoint if index < self.recomputed else _call
+        return self._compiler.call(kind, own, named, *inputs, run=run)
 
 
 def _call_with_names(forward: Callable[..., Any], named: dict[str, Any], *inputs: Any) -> Any:

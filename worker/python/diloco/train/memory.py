@@ -40,6 +40,6 @@ class Estimate:
         kept = described.get("activation_bytes", 3 * values) if is_narrow else 4 * values
         kept += length * described.get("score_bytes", 0)
         # A block's gradients are about as large as what it keeps.
-        least = min(1, 2 * described["recomputed_activations"] / values)
+        least = min(1, described["recomputed_activations"] / values + 1 / max(1, self.blocks))
         share = 1 - (1 - least) * recomputed / max(1, self.blocks)
         return int(length * (share * kept + _LOGIT_BYTES * described["vocab"] / CHUNKS))

@@ -5,8 +5,8 @@ trial.py finds the routers once, and trainer.json describes each as a `Router`. 
 """
 
 import contextlib
-import functools
-from collections.abc import Callable, Iterator
+import types
+from collections.abc import Iterator
 from typing import Any
 
 import torch
@@ -81,8 +81,8 @@ class Balancer:
         # A router keeps its own outputs, so that one compiled block can serve all layers.
         self._modules: dict[str, Any] = {name: model.get_submodule(name) for name in routers}
         for module in self._modules.values():
-            module.forward = functools.partial(_route, device.type, module, module.forward)
-            module.routed = ()
+            module.forward = types.MethodType(_route, module)
+            module.routes_on, module.routed = device.type, ()
 
     def reset(self) -> None:
         self._all_counts.zero_()
@@ -106,6 +106,14 @@ class Balancer:
             self._counts[name] += counts.sum(0)
             if router["loss_weight"]:
                 losses.append(router["loss_weight"] * _auxiliary_loss(scores, counts, router))
+
+    @contextlib.contextmanager
+    def recomputing(self) -> Iterator[None]:
+        """Drops a recomputed router's output, which would keep its block's activations alive."""
+        try:
+            yield
+        finally:
+            self._take_outputs()
 
     @torch.no_grad()
     def step(self, lr: float) -> Message:
@@ -148,12 +156,11 @@ class Balancer:
         return taken
 
 
-def _route(
-    device: str, module: Any, forward: Callable[..., Any], /, *inputs: Any, **named: Any
-) -> Any:
+def _route(module: Any, /, *inputs: Any, **named: Any) -> Any:
     """Runs a router without autocast, which would undo the fp32 that its family asks for."""
-    with torch.autocast(device, enabled=False):
-        output = forward(*map(_widened, inputs), **{k: _widened(v) for k, v in named.items()})
+    inputs, named = tuple(map(_widened, inputs)), {k: _widened(v) for k, v in named.items()}
+    with torch.autocast(module.routes_on, enabled=False):
+        output = type(module).forward(module, *inputs, **named)
     module.routed = (*module.routed, output)
     return output
 

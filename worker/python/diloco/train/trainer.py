@@ -57,7 +57,7 @@ class Trainer:
             for norm, forward in fused_forwards(model).items():
                 vars(norm)["forward"] = forward
         self._compiler = Compiler(backend_for(placement.device))
-        self._blocks = Blocks(model, self._compiler)
+        self._blocks = Blocks(model, self._compiler, self._balancer.recomputing)
         self._attention = Attention(model, placement.device.type == "cuda" and self._compiler.is_on)
         self._flops = FlopCounter(model, description["active_parameters"])
         # The key is the length of a sequence, and whether the passes use bf16.

@@ -28,7 +28,7 @@ struct TransformersModel {
   // a tensor depends on the context.
   std::string context_key = {};
   // What one token keeps in bf16, and what it adds for each token of its
-  // sequence. Format 1 of trainer.json has neither.
+  // sequence. The first is 0 if the model's layers keep weights in fp32.
   int64_t activation_bytes = 0;
   int64_t score_bytes = 0;
 

@@ -81,7 +81,7 @@ uint64_t AdamWStateBytes(const ModelConfig& model, int64_t elements,
     return TrainingStateBytes(elements, mode);
   const bool narrow = mode.gpu && mode.bf16;
   if (model.transformers) {
-    // FSDP2 has the embeddings and a few blocks whole, and their gradients.
+    // FSDP2 has the embeddings and two blocks whole, and a block's gradients.
     // worker/python/diloco/train/memory.py has the same formula.
     int64_t ends = 0;
     for (const TensorDecl& tensor : *model.named_tensors) {
@@ -89,7 +89,7 @@ uint64_t AdamWStateBytes(const ModelConfig& model, int64_t elements,
         ends += ProductOf(tensor.shape);
     }
     const int64_t block = (elements - ends) / NamedLayers(model);
-    return (narrow ? 2 : 4) * (ends + 4 * block) + 4 * block +
+    return (narrow ? 2 : 4) * (ends + 2 * block) + 4 * block +
            16 * elements / ranks;
   }
   const int64_t working = elements * (narrow ? 2 : 4);

@@ -17,6 +17,11 @@ from safetensors.torch import load_file
 from transformers_run import ENV, LLAMA, SHAPES, SITE, TransformersRun
 
 SIZES = ("--seq-len=32", "--batch-tokens=128")
+TWO_NODES = b"""
+import os, socket, torch
+socket.gethostname = lambda: f"node-{int(os.environ.get('RANK', 0)) // 2}"
+torch.cpu._is_avx512_bf16_supported = lambda: True
+"""
 
 
 def use_export(run, directory):
@@ -90,6 +95,22 @@ class Pretraining(unittest.TestCase):
     @harness.margins("60k", "240k", "1M")
     def test_qwen_3_5_on_shards(self, tokens):
         self.pretrain("qwen3.5", tokens, "--ranks=2", "--island-shard=gradients")
+
+    @harness.long
+    def test_two_nodes_in_bf16_each_hold_a_sharded_copy(self):
+        run = self.enterContext(TransformersRun("qwen3-moe"))
+        run.init("--tokens=4k", "--workers=1", *SIZES)
+        run.edit("{train: {precision: bf16}}")
+        os.mkdir(run.path("nodes"))
+        run.write("nodes/sitecustomize.py", TWO_NODES)
+        run.start_coordinator()
+        paths = {"PYTHONPATH": f"{run.path('nodes')}:{ENV['PYTHONPATH']}"}
+        site = run.start_site(0, "--ranks=4", "--island-shard=gradients", env=paths)
+        run.finish()
+        self.assertIn("as 2 replicas of 2 shards", site.log())
+        loss = run.status()["losses"]["newest"]
+        self.assertLess(loss, 5)  # The untrained model has 5.5.
+        self.assertAlmostEqual(use_export(run, run.export())["loss"], loss, delta=0.02)
 
     @harness.long
     def test_a_site_gets_frozen_weights_and_the_export_keeps_them(self):

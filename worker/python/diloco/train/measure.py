@@ -7,7 +7,7 @@ length, and to decide whether documents can be masked.
 import contextlib
 import copy
 import functools
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Any
 
 import torch
@@ -18,6 +18,7 @@ from .architecture import blocks_of, skeleton, stacked_experts
 from .attention import chunk_eager_attention
 from .loss import deferred_logits
 from .norms import fused_forwards
+from .routers import take_over
 from .weights import narrow_parameters, replaced
 
 _TOKENS = 64
@@ -71,32 +72,58 @@ def active_parameters(model: Any) -> int:
     return int(total - sum(size * max(0, count - chosen) // count for count, size in groups))
 
 
-def activations(model: Any, routers: Iterable[str]) -> dict[str, int]:
-    """Returns the entries of trainer.json for what a token keeps for the backward pass in bf16."""
-    narrow = narrow_parameters(model, routers)
-    zeros = torch.zeros(max((each.numel() for each in narrow), default=0), dtype=torch.bfloat16)
-    copies = {each: nn.Parameter(zeros[: each.numel()].view(each.shape)) for each in narrow}
-    weights = {each.untyped_storage()._cdata for each in (zeros, *model.parameters())}
-    ids = some_ids(model, min(_ODD_TOKENS, positions(model.config) - 2))
+def activations(model: Any, routers: Collection[str]) -> dict[str, int]:
+    """Returns the entries of trainer.json for what a token keeps for the backward pass in bf16.
+
+    `activation_bytes` is 0 for a family that fails with its layers' weights in bf16.
+    """
+    # Some families need a multiple of their chunk's length.
+    for length in (min(_ODD_TOKENS, positions(model.config) - 2), _TOKENS):
+        with contextlib.suppress(RuntimeError, ValueError):
+            return _kept(model, routers, length, with_layers=True)
+        with contextlib.suppress(RuntimeError, ValueError):
+            return _kept(model, routers, length, with_layers=False) | {"activation_bytes": 0}
+    return _kept(model, routers, _TOKENS, None) | {"activation_bytes": 0}
+
+
+def _kept(
+    model: Any, routers: Collection[str], tokens: int, with_layers: bool | None
+) -> dict[str, int]:
+    """Runs the model as a site does, or in fp32 for None. All its weights share a few zeros."""
+    is_narrow = with_layers is not None
+    narrow = narrow_parameters(model, routers, bool(with_layers)) if is_narrow else set()
+    copies = {}
+    wide = set(model.parameters()) - narrow
+    for dtype, group in ((torch.bfloat16, narrow), (torch.float32, wide)):
+        zeros = torch.zeros(max((each.numel() for each in group), default=0), dtype=dtype)
+        copies |= {each: nn.Parameter(zeros[: each.numel()].view(each.shape)) for each in group}
+    weights = {each.untyped_storage()._cdata for each in copies.values()}
+    shapes = [sorted(shape) for shape in {each.shape for each in copies}]
+    ids = some_ids(model, tokens)
     length = ids.numel()
     saved: dict[int, tuple[torch.Tensor, bool]] = {}
 
     def note(tensor: torch.Tensor) -> None:
-        if (address := tensor.untyped_storage()._cdata) not in weights:
-            is_square = sum(size in (length, length + 1) for size in tensor.shape) > 1
-            saved[address] = (tensor.detach(), is_square)
+        lengths = sum(size in (length, length + 1) for size in tensor.shape)
+        is_cast_weight = not with_layers and not lengths and sorted(tensor.shape) in shapes
+        if (address := tensor.untyped_storage()._cdata) not in weights and not is_cast_weight:
+            saved[address] = (tensor.detach(), lengths > 1)
 
     chunk_eager_attention(model)
     with (
         contextlib.ExitStack() as stack,
         replaced(model, copies),
         deferred_logits(model),
-        torch.autocast("cpu", torch.bfloat16),
+        torch.autocast("cpu", torch.bfloat16, is_narrow),
         torch.autograd.graph.saved_tensors_hooks(note, lambda nothing: nothing),
     ):
         for norm, forward in fused_forwards(model).items():  # A GPU's kernel keeps only the input.
             vars(norm)["forward"] = functools.partial(checkpoint, forward, use_reentrant=False)
             stack.callback(delattr, norm, "forward")
+        for router in map(model.get_submodule, routers):
+            take_over(router, ids.device)
+            stack.callback(delattr, router, "forward")
+            stack.callback(delattr, router, "routed")
         model(input_ids=ids, use_cache=False)
     sizes = [(t.untyped_storage().nbytes(), t.itemsize, square) for t, square in saved.values()]
     values = sum(size // item for size, item, square in sizes if not square) // length

@@ -29,15 +29,15 @@ class Estimate:
         """Returns the bytes that do not depend on the size of a pass."""
         if shards == 1:
             return (_MASTER_BYTES + (2 if is_narrow else 0)) * self.parameters
-        # FSDP2 has the embeddings and a few blocks whole, and their gradients.
-        whole = (2 if is_narrow else 4) * (self._ends + 4 * self._block) + 4 * self._block
+        # FSDP2 has the embeddings and two blocks whole, and a block's gradients.
+        whole = (2 if is_narrow else 4) * (self._ends + 2 * self._block) + 4 * self._block
         return _MASTER_BYTES * self.parameters // shards + whole
 
     def sequence(self, length: int, recomputed: int, is_narrow: bool) -> int:
         """Returns the bytes that each sequence adds to a pass that recomputes so many blocks."""
         described = self._description
         values = max(1, described["activations"])
-        kept = described.get("activation_bytes", 3 * values) if is_narrow else 4 * values
+        kept = (described.get("activation_bytes") or 3 * values) if is_narrow else 4 * values
         kept += length * described.get("score_bytes", 0)
         # A block's gradients are about as large as what it keeps.
         least = min(1, described["recomputed_activations"] / values + 1 / max(1, self.blocks))

@@ -46,7 +46,10 @@ class MicroBatch:
         self._failure = Path(machine.scratch, f"out-of-memory-{ranks.size}-ranks-{length}-tokens")
         room = placement.room_bytes(is_narrow) * (_SHARDED_MARGIN if placement.is_sharded else 1)
         needs = [placement.estimate.sequence(length, n, is_narrow) for n in range(self._blocks + 1)]
-        enough = (n for n, need in enumerate(needs) if need <= room and not machine.recompute)
+        # If most blocks are recomputed anyway, halving the gathers gains more than the others do.
+        takes_two = placement.is_sharded and 2 * needs[-1] <= room < needs[self._blocks // 2]
+        limit = 0 if machine.recompute else room / (2 if takes_two else 1)
+        enough = (n for n, need in enumerate(needs) if need <= limit)
         self.recomputed = next(enough, self._blocks)
         if placement.device.type == "cpu":
             room = min(room, _MAX_CPU_BYTES)

@@ -91,6 +91,7 @@ class Optimizer:
         self._first = {p: torch.zeros_like(_values(p)) for p in self._parameters}
         others = set(self._parameters) - set(self._matrices)
         self._second = {p: torch.zeros_like(_values(p)) for p in self._parameters if p in others}
+        self.spared_bytes = sum(_values(p).nbytes for p in self._matrices)  # Muon has one moment.
         self.moments = {
             name: Parameters(_Moments(model, values), selection.synced, ranks)
             for name, values in (("exp_avg", self._first), ("exp_avg_sq", self._second))

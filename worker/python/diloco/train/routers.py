@@ -81,8 +81,7 @@ class Balancer:
         # A router keeps its own outputs, so that one compiled block can serve all layers.
         self._modules: dict[str, Any] = {name: model.get_submodule(name) for name in routers}
         for module in self._modules.values():
-            module.forward = types.MethodType(_route, module)
-            module.routes_on, module.routed = device.type, ()
+            take_over(module, device)
 
     def reset(self) -> None:
         self._all_counts.zero_()
@@ -154,6 +153,12 @@ class Balancer:
         for module in self._modules.values():
             module.routed = ()
         return taken
+
+
+def take_over(router: Any, device: torch.device) -> None:
+    """Makes a router compute in fp32, and keep its outputs in `routed`."""
+    router.forward = types.MethodType(_route, router)
+    router.routes_on, router.routed = device.type, ()
 
 
 def _route(module: Any, /, *inputs: Any, **named: Any) -> Any:

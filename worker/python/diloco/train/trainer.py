@@ -8,6 +8,7 @@ import functools
 import gc
 import math
 import zlib
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -29,7 +30,7 @@ from .optimizer import Optimizer, Step
 from .placement import Machine, Placement, has_bf16
 from .routers import Balancer
 from .utilisation import FlopCounter, peak_flops
-from .weights import Replica, Shards
+from .weights import Replica, Shards, narrow_parameters
 
 _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this time.
 
@@ -47,8 +48,9 @@ class Trainer:
         self._model = model
         self._machine = machine
         self._placement = placement
-        self._routers = description.get("routers", {})
-        self._balancer = Balancer(model, self._routers, description["is_new"])
+        routers = description.get("routers", {})
+        self._narrow = narrow_parameters(model, routers, bool(description.get("activation_bytes")))
+        self._balancer = Balancer(model, routers, description["is_new"])
         # A run of format 1 keeps the auxiliary loss that transformers computes.
         self._router_factor = 0 if "routers" in description else router_loss_factor(model)
         self._has_bf16 = has_bf16(placement.device)
@@ -67,9 +69,9 @@ class Trainer:
     def attach(self, selection: Selection, ranks: Ranks) -> None:
         self._selection, self._ranks = selection, ranks
         self._weights: Replica | Shards = (
-            Shards(self._model, self._routers)
+            Shards(self._model, self._narrow)
             if self._placement.is_sharded
-            else Replica(self._model, self._routers, ranks.size)
+            else Replica(self._model, self._narrow, ranks.size)
         )
 
     def moments(self, name: str) -> Parameters:
@@ -172,7 +174,10 @@ class Trainer:
     def _micro_batch(self, request: Message, length: int) -> MicroBatch:
         key = (length, self._is_narrow(request))
         if key not in self._micro_batches:
-            self._micro_batches[key] = MicroBatch(self._machine, self._placement, self._ranks, *key)
+            assert self._optimizer
+            memory = self._placement.memory_bytes + self._optimizer.spared_bytes
+            placement = replace(self._placement, memory_bytes=memory)
+            self._micro_batches[key] = MicroBatch(self._machine, placement, self._ranks, *key)
             logger.info("passes of %d tokens a sequence use %s", length, self._micro_batches[key])
             if request["bf16"] and not self._has_bf16:
                 logger.warning("%s has no bf16, so it computes in fp32", self._placement.device)
@@ -201,13 +206,15 @@ class Trainer:
         balances = self._model.training and self._router_factor > 0
         if hasattr(self._model.config, "output_router_logits"):
             inputs["output_router_logits"] = balances
+        is_narrow = self._is_narrow(request)
         # FSDP2 averages the ranks' gradients.
         scale = self._ranks.size if self._placement.is_sharded else 1
         # The loss is the model's output, since FSDP2 begins its backward pass at that.
         to_loss = functools.partial(self._loss, request, targets, scale)
         with (
             self._balancer.watching(len(ids) if share and self._model.training else 0) as losses,
-            torch.autocast(rows.device.type, torch.bfloat16, enabled=self._is_narrow(request)),
+            # Autocast's cache would keep a copy of every gathered weight.
+            torch.autocast(rows.device.type, torch.bfloat16, is_narrow, cache_enabled=False),
             deferred_logits(self._model),
             self._model.register_forward_hook(to_loss, prepend=True),
         ):

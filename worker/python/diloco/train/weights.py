@@ -22,17 +22,19 @@ from .architecture import stacked_experts
 _LAYERS = re.compile(r"Linear|Embedding|Conv|Norm")
 
 
-def narrow_parameters(model: Any, routers: Iterable[str]) -> set[nn.Parameter]:
+def narrow_parameters(model: Any, routers: Iterable[str], with_layers: bool) -> set[nn.Parameter]:
     """Returns the parameters of ordinary layers and of experts, which may be rounded to bf16.
 
     The others stay in fp32: routers, what the family keeps so, and loose ones such as `A_log`.
+    Some families fail with layers in bf16. Autocast then rounds the products' operands, except
+    those of stacked experts.
     """
     kept = [*(model._keep_in_fp32_modules or ()), *(model._keep_in_fp32_modules_strict or ())]
     patterns = [rf"(^|\.){re.escape(name)}($|\.)" for name in (*kept, *routers)]
     experts = {module for module, _ in stacked_experts(model)}
     narrow, wide = set(), set()
     for path, module in model.named_modules():
-        is_layer = any(_LAYERS.search(kind.__name__) for kind in type(module).__mro__)
+        is_layer = with_layers and any(_LAYERS.search(k.__name__) for k in type(module).__mro__)
         for name, parameter in module.named_parameters(path, recurse=False):
             is_kept = any(re.search(pattern, name) for pattern in patterns)
             is_narrow = module in experts or (is_layer and name.endswith((".weight", ".bias")))
@@ -61,9 +63,9 @@ class Replica:
     lack of memory, it therefore keeps the gradients that it has already sent.
     """
 
-    def __init__(self, model: Any, routers: Iterable[str], ranks: int) -> None:
+    def __init__(self, model: Any, narrow: set[nn.Parameter], ranks: int) -> None:
         self._model = model
-        self._narrow = narrow_parameters(model, routers)
+        self._narrow = narrow
         self._order = [each for each in model.parameters() if each.requires_grad][::-1]
         self._is_alone = ranks == 1
         self._is_last = False
@@ -117,12 +119,11 @@ class Replica:
 class Shards:
     """A model under FSDP2, which gathers the weights and reduces the gradients of each pass."""
 
-    def __init__(self, model: Any, routers: Iterable[str]) -> None:
+    def __init__(self, model: Any, narrow: set[nn.Parameter]) -> None:
         self._model = model
         self._is_narrow = False
         units = [each for each in model.modules() if isinstance(each, FSDPModule)]
         self._groups = [g for each in units for g in each._get_fsdp_state()._fsdp_param_groups]
-        narrow = narrow_parameters(model, routers)
         self._narrow = [
             each
             for group in self._groups

@@ -2,7 +2,8 @@
 """Times steps of the trainer transformers on one device, or those of a plain transformers loop.
 
 Both use AdamW and clipping, and bf16 on a GPU. Memory is the allocator's peak on a GPU. On a CPU it
-is the growth of the peak resident size from the moment before the model is built.
+is the growth of the peak resident size from the moment before the model is built, and the time is
+the CPU time of its one thread.
 """
 
 import argparse
@@ -69,12 +70,13 @@ def run(flags: argparse.Namespace, description: Any) -> None:
     positions = torch.arange(flags.length).expand(flags.sequences, -1) % (flags.documents or 1)
     rows = torch.stack([ids[:, :-1], ids[:, 1:], positions.int()][: 3 if flags.documents else 2])
     seconds, replies = [], []
+    clock = time.perf_counter if is_gpu else time.process_time
     for number in range(1, flags.steps + 1):
-        begin = time.perf_counter()
+        begin = clock()
         replies.append(step(rows, number))
         if is_gpu:
             torch.cuda.synchronize()
-        seconds.append(time.perf_counter() - begin)
+        seconds.append(clock() - begin)
     usual, tokens = statistics.median(seconds[1:]), rows[0].numel()
     grown = 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before
     print(

@@ -4,6 +4,7 @@ PyTorch's fused attention serves plain causal layers. On a GPU, FlexAttention se
 and skips their masked blocks. Without it, a family's own attention runs in chunks of queries.
 """
 
+import ctypes
 import functools
 import inspect
 import math
@@ -23,6 +24,8 @@ _FLEX = "flex_attention"
 _EAGER = "eager_attention_forward"  # Each family's module has a function of this name.
 _MIN_QUERIES = 128
 _MAX_CHUNKS = 16
+_M_MMAP_THRESHOLD = -3
+_MAX_HEAP_BLOCK_BYTES = 1 << 20
 
 
 def chunk_eager_attention(model: Any) -> None:
@@ -58,6 +61,9 @@ class Attention:
         chunk_eager_attention(model)
         self._model = model
         self._usual = model.config._attn_implementation
+        if self._usual == "eager" and model.device.type == "cpu":
+            # The chunks' scores would leave as many gaps in the heap as one whole matrix takes.
+            ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, _MAX_HEAP_BLOCK_BYTES)
         rates = [v for k, v in model.config.to_dict().items() if "drop" in k and "att" in k]
         self._has_flex = can_compile and model._supports_flex_attn and not any(rates)
         if self._has_flex:

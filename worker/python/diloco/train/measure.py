@@ -104,7 +104,8 @@ def _kept(
     saved: dict[int, tuple[torch.Tensor, bool]] = {}
 
     def note(tensor: torch.Tensor) -> None:
-        lengths = sum(size in (length, length + 1) for size in tensor.shape)
+        whole = tensor if tensor._base is None else tensor._base
+        lengths = max(sum(n in (length, length + 1) for n in t.shape) for t in (tensor, whole))
         is_cast_weight = not with_layers and not lengths and sorted(tensor.shape) in shapes
         if (address := tensor.untyped_storage()._cdata) not in weights and not is_cast_weight:
             saved[address] = (tensor.detach(), lengths > 1)

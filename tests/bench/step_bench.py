@@ -81,11 +81,12 @@ def run(flags: argparse.Namespace, description: Any) -> None:
     grown = 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before
     print(
         f"first step {seconds[0]:.1f} s, then {usual:.3f} s; {tokens / usual:.0f} tokens/s; "
-        f"MFU {replies[-1].get('seconds_at_peak', 0) / usual:.1%}; "
         f"{(torch.cuda.max_memory_allocated() if is_gpu else grown) / 1e9:.2f} GB; "
         f"loss {replies[0]['loss_sum'] / tokens:.4f} to {replies[-1]['loss_sum'] / tokens:.4f}; "
         f"first gradient norm {replies[0]['grad_norm']:.4f}"
     )
+    if is_gpu and not flags.plain:
+        print(f"MFU {replies[-1]['seconds_at_peak'] / usual:.1%}")
 
 
 def parse() -> argparse.Namespace:

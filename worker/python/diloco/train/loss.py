@@ -63,7 +63,7 @@ class _Logits(torch.Tensor):
         return function(*arguments, **named)
 
     @classmethod
-    def __torch_dispatch__(cls, function: Any, *_: Any, **_named: Any) -> Any:
+    def __torch_dispatch__(cls, function: Any, *_: Any) -> Any:
         raise NotImplementedError(f"{function} has bypassed the logits' stand-in")
 
 

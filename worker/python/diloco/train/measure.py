@@ -92,7 +92,7 @@ def _kept(
     """Runs the model as a site does, or in fp32 for None. All its weights share a few zeros."""
     is_narrow = with_layers is not None
     narrow = narrow_parameters(model, routers, bool(with_layers)) if is_narrow else set()
-    copies = {}
+    copies: dict[nn.Parameter, nn.Parameter] = {}
     wide = set(model.parameters()) - narrow
     for dtype, group in ((torch.bfloat16, narrow), (torch.float32, wide)):
         zeros = torch.zeros(max((each.numel() for each in group), default=0), dtype=dtype)

@@ -20,7 +20,7 @@ class Estimate:
         self._description = description
         sizes = [sum(p.numel() for p in block.parameters()) for block in blocks_of(model)]
         self.parameters: int = model.num_parameters()
-        self._ends = self.parameters - sum(sizes)
+        self._ends: int = self.parameters - sum(sizes)
         self._block = max(sizes, default=0)
         can_recompute = description["recomputed_activations"] < description["activations"]
         self.blocks = len(sizes) if can_recompute else 0  # So many can be recomputed.

@@ -21,7 +21,8 @@ class FlopCounter:
     def __init__(self, model: Any, active_parameters: int) -> None:
         head = getattr(model.get_output_embeddings(), "weight", None)
         tables = {each.weight for each in model.modules() if isinstance(each, nn.Embedding)}
-        self._of_token = 6 * (active_parameters - sum(t.numel() for t in tables if t is not head))
+        looked_up: int = sum(each.numel() for each in tables if each is not head)
+        self._of_token = 6 * (active_parameters - looked_up)
         config = model.config.to_dict()
         heads = getattr(model.config, "num_attention_heads", None)
         heads = heads if isinstance(heads, int) else 0
@@ -35,7 +36,7 @@ class FlopCounter:
         ids, _, *positions = rows
         seen = 1 + (positions[0].long() if positions else torch.arange(ids.size(1)).expand_as(ids))
         keys = sum(n * int(seen.clamp_max(window).sum()) for window, n in self._windows.items())
-        return self._of_token * ids.numel() + self._of_key * keys
+        return int(self._of_token * ids.numel() + self._of_key * keys)
 
 
 @functools.cache

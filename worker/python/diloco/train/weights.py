@@ -32,7 +32,8 @@ def narrow_parameters(model: Any, routers: Iterable[str], with_layers: bool) -> 
     kept = [*(model._keep_in_fp32_modules or ()), *(model._keep_in_fp32_modules_strict or ())]
     patterns = [rf"(^|\.){re.escape(name)}($|\.)" for name in (*kept, *routers)]
     experts = {module for module, _ in stacked_experts(model)}
-    narrow, wide = set(), set()
+    narrow: set[nn.Parameter] = set()
+    wide: set[nn.Parameter] = set()
     for path, module in model.named_modules():
         is_layer = with_layers and any(_LAYERS.search(k.__name__) for k in type(module).__mro__)
         for name, parameter in module.named_parameters(path, recurse=False):
@@ -48,7 +49,7 @@ def replaced(model: nn.Module, copies: dict[nn.Parameter, nn.Parameter]) -> Iter
     tables = [module._parameters for module in model.modules()]
     places = [(table, name, p) for table in tables for name, p in table.items() if p in copies]
     for table, name, parameter in places:
-        table[name] = copies[parameter]  # type: ignore[index]
+        table[name] = copies[parameter]
     try:
         yield
     finally:
@@ -77,7 +78,9 @@ class Replica:
     @contextlib.contextmanager
     def lent(self, is_narrow: bool) -> Iterator[None]:
         masters = self._narrow if is_narrow else ()
-        copies = {p: nn.Parameter(p.detach().bfloat16(), p.requires_grad) for p in masters}
+        copies: dict[nn.Parameter, Any] = {
+            each: nn.Parameter(each.detach().bfloat16(), each.requires_grad) for each in masters
+        }
         for master, copy in copies.items():
             if copy.requires_grad:
                 copy.register_post_accumulate_grad_hook(functools.partial(self._collect, master))

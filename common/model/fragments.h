@@ -25,6 +25,8 @@ namespace diloco {
 //                embedding, final norm and head in the last one
 //   balanced     1 <= P <= tensors: the largest tensor first, each into the
 //                fragment that has the fewest bytes (the first of equals)
+//   ascending    the fragments of balanced, numbered by size with the largest
+//                last, so that no result queues behind its download
 //   buffers_apart  2 <= P: like balanced, but the last fragment has the buffers
 //                and nothing else, and travels in fp32
 //   names        a list of P patterns: a tensor belongs to the first that

@@ -8,7 +8,8 @@
 namespace diloco {
 
 struct TextRange {
-  std::string name = "";  // The recipe or a tokenizer's file, or else empty.
+  // The recipe, a tokenizer's file or a validation shard's digest, or empty.
+  std::string name = "";
   // Without a name, the range lies in a page (common/corpus/text_pages.h).
   uint32_t piece = 0;
   uint32_t page = 0;

@@ -1,6 +1,6 @@
 // Downloads an immutable file from a coordinator by its digest, and resumes
-// after failures. Workers fetch snapshots, changes and the evaluation shard
-// with it, and `dilococtl export` a model.
+// after failures. Workers fetch snapshots and changes with it, and
+// `dilococtl export` a model.
 #ifndef COMMON_TRANSFER_BLOB_DOWNLOAD_H_
 #define COMMON_TRANSFER_BLOB_DOWNLOAD_H_
 

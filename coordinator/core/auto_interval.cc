@@ -184,6 +184,20 @@ IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
   return fit;
 }
 
+std::string DelayClause(const State& state) {
+  constexpr double kNoticeablePercent = 0.2;
+  const std::optional<OpenRound>& open = state.fragments.back().open;
+  if (!open.has_value()) return "";
+  const double delay = DelayOfParts(*open);
+  const double percent = LossOfDelay(delay, open->leases.size());
+  if (percent < kNoticeablePercent) return "";
+  return absl::StrFormat(
+      "; results come about %.0f%% of a round late, which raises the loss by "
+      "an "
+      "estimated %.1f%%",
+      100 * delay, percent);
+}
+
 std::string FewRoundsClause(const Policy& policy, const Fleet& fleet) {
   const double steps = static_cast<double>(policy.train_tokens) /
                        static_cast<double>(policy.batch_tokens) / fleet.speed;
@@ -270,7 +284,8 @@ std::string ExplainInterval(const RoundContext& round) {
   if (fleet.step == 0) return "no active worker has been measured";
   const IntervalChoice best = FitOf(round, fleet).best;
   if (best.steps > kShortenBelow * round.policy.interval)
-    return best.reason + FewRoundsClause(round.policy, fleet);
+    return best.reason + FewRoundsClause(round.policy, fleet) +
+           DelayClause(round.state);
   return absl::StrFormat(
       "%s; if that lasts for %d rounds, the interval shrinks to %d steps",
       best.reason, kRoundsUntilShorter << round.soft.interval.shortenings,

@@ -1,6 +1,7 @@
 #include "coordinator/core/overlap.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "coordinator/core/leases.h"
 #include "coordinator/core/pace.h"
@@ -106,14 +107,22 @@ double LeasedOverlap(const State& state) {
   return static_cast<double>(lease.overlap) / std::max(1U, lease.steps);
 }
 
+double DelayOfParts(const OpenRound& round) {
+  const Lease lease = LongestLease(round);
+  return static_cast<double>(lease.overlap - lease.turn_steps) /
+         std::max(1U, lease.steps);
+}
+
+double LossOfDelay(double delay, size_t sites) {
+  constexpr double kPercentPerDoubling = 1.25;
+  return kPercentPerDoubling * delay * delay *
+         std::log2(std::max<size_t>(1, sites));
+}
+
 double MomentumWithOverlap(const StepSpec& step, const OpenRound& round) {
   if (step.optimizer != "nesterov") return step.momentum;
-  const Lease lease = LongestLease(round);
-  // A part is late by what the other parts' turns leave of the overlap.
-  const double delay = static_cast<double>(lease.overlap - lease.turn_steps) /
-                       std::max(1U, lease.steps);
   return std::max(std::min(step.momentum, kHarmlessMomentum),
-                  step.momentum - delay * (1 - step.momentum));
+                  step.momentum - DelayOfParts(round) * (1 - step.momentum));
 }
 
 void NoteOverlap(const State& state, Soft& soft, const Fact& fact,

@@ -35,8 +35,16 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
 // Returns the share of its steps that the open round overlaps.
 double LeasedOverlap(const State& state);
 
-// Returns the outer momentum of a round. Overlapped steps come late, which acts
-// like momentum itself, so the outer step averages over fewer rounds.
+// Returns how late the results of a round's parts are merged, as a share of its
+// steps. It is what the other parts' turns leave of the overlap.
+double DelayOfParts(const OpenRound& round);
+
+// Estimates the percent of loss that such a delay costs. docs/reference/plan.md
+// has the source of the formula.
+double LossOfDelay(double delay, size_t sites);
+
+// Returns the outer momentum of a round. A late result acts like momentum
+// itself, so the outer step averages over fewer rounds.
 double MomentumWithOverlap(const StepSpec& step, const OpenRound& round);
 
 // NoteOverlap and MeasureSync keep the measurements. `state` already includes

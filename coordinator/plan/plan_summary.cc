@@ -10,6 +10,7 @@
 #include "common/base/quantities.h"
 #include "common/data/dataset_manifest.h"
 #include "coordinator/core/auto_interval.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 namespace {
@@ -57,10 +58,21 @@ std::string LimitLine(const RunConfig& config, const PlanInput& input,
 
 // Returns the share of a fleet's tokens that one site alone needs for the same
 // loss. docs/reference/plan.md has the sources of the figures.
-double WorthOfTokens(double interval, uint32_t workers) {
+double WorthOfTokens(double interval, double delay, uint32_t workers) {
   const double loss_percent =
-      std::pow(interval / 30, 0.78) * std::log2(workers) / 3;
+      std::pow(interval / 30, 0.78) * std::log2(workers) / 3 +
+      LossOfDelay(delay, workers);
   return std::exp2(-loss_percent / 2.9);
+}
+
+// Returns the DelayOfParts that the run's rounds are expected to have.
+double ExpectedDelay(const RunConfig& config, const RunPlan& plan) {
+  // The share of an overlap that the turns span, if all parts are small.
+  constexpr double kSpan = 0.78;
+  const bool in_turn =
+      config.sync.whole_rounds() && !plan.limited_by_round_trips;
+  const double turns = in_turn ? kSpan / (1 + plan.largest_share) : 0;
+  return (1 - turns) * plan.kept_overlap / config.sync.interval;
 }
 
 // `speed_up` is the fleet's speed in tokens over that of one site.
@@ -68,12 +80,13 @@ std::string EstimateLine(const RunConfig& config, const PlanInput& input,
                          const RunPlan& plan, double speed_up) {
   if (!config.StartsFromRandomWeights() || plan.parameters < 50'000'000)
     return "";
+  const double delay = ExpectedDelay(config, plan);
   // The published run has 7,900 steps, and either its interval or its number of
   // rounds may be what counts.
   const auto [low, high] =
-      std::minmax({WorthOfTokens(config.sync.interval, input.workers),
+      std::minmax({WorthOfTokens(config.sync.interval, delay, input.workers),
                    WorthOfTokens(7900.0 / static_cast<double>(plan.rounds),
-                                 input.workers)});
+                                 delay, input.workers)});
   return absl::StrFormat(
       "           as an estimate, %d sites reach a loss %.1f to %.1f times as "
       "fast as one\n",

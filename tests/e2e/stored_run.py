@@ -52,6 +52,16 @@ class StoredRun(harness.Cluster):
             for scratch in sorted(Path(self.dir).glob("scratch-*"))
         ]
 
+    def parts_awaiting_turns(self):
+        """Returns how many parts each worker's checkpoint has yet to take in its overlap."""
+        return [
+            sum(
+                part["ahead"]["steps"] > 0 and "spooled" not in part
+                for part in checkpoint_header(scratch)["fragments"]
+            )
+            for scratch in sorted(Path(self.dir).glob("scratch-*"))
+        ]
+
     def fix_the_rounds(self):
         """Replaces the settings that follow the machine's speed, so that the loss repeats."""
         for key, value in (("steps", "equal"), ("interval", "25"), ("overlap", "25%")):

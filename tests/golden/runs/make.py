@@ -104,6 +104,7 @@ FAST_OVERLAP = (
     .replace("shard: data/valid.bin, ", "")
 )
 FAST_SAMPLED = FAST_OVERLAP.replace("data/genesis.txt", "data/corpus")
+FAST_TURNS = FAST.replace("overlap: 0", "overlap: 80%")
 FAST_TWO_BITS = FAST.replace("transfer: fast", "transfer: fast, up: int2, down: int2")
 TRANSFORMERS = (
     re.sub("model: .*", "model: {from: run.initial.safetensors, trainer: transformers}", RUN_FILE)
@@ -129,6 +130,7 @@ scratch: scratch-{number}
 """
 NATIVE = "device: cpu\nthreads: 1\ndata_dir: data\n"
 OWN_SHARD = WORKER_FILE + NATIVE + "shard: train-{number}.bin\n"
+SAVES_UPDATES = OWN_SHARD + "checkpoint:\n  with_update: true\n"
 LEASED = WORKER_FILE + NATIVE + "shard: none\n"
 WITHOUT_DATA = WORKER_FILE + "device: cpu\nthreads: 1\n"
 
@@ -293,7 +295,7 @@ def start_fast_and_slow_down(run, link):
     link.set("rate", SLOW_RATE)
 
 
-def stop_in_mid_sync(run, version=3, start=lambda run, link: run.start_all()):
+def stop_in_mid_sync(run, version=3, start=lambda run, link: run.start_all(), stop=stop_gracefully):
     """Cuts worker-1 off when some fragments have reached `version`."""
     file = Path(run.path("worker-1.yaml"))
     direct = file.read_text()
@@ -304,7 +306,7 @@ def stop_in_mid_sync(run, version=3, start=lambda run, link: run.start_all()):
         link.block()
         wait_for_outer_steps(run)
         harness.require(min(run.versions()) < version, "the sync is incomplete")
-        stop_gracefully(run)
+        stop(run)
     file.write_text(direct)
 
 
@@ -316,6 +318,17 @@ def stop_amid_spread_snapshots(run):
 def stop_in_an_overlap(run):
     stop_in_mid_sync(run)
     harness.require(min(run.overlapped_steps()) > 0, "both checkpoints hold overlapped steps")
+
+
+def kill_between_two_parts(run):
+    """A worker that is asked to stop would take all of its parts first."""
+
+    def kill(run):
+        for process in (run.coordinator, *run.workers.values()):
+            process.kill()
+
+    stop_in_mid_sync(run, stop=kill)
+    harness.require(min(run.parts_awaiting_turns()) > 0, "both checkpoints have parts to take")
 
 
 def stop_in_mid_sync_and_lose_the_disk(run):
@@ -424,6 +437,7 @@ def main():
         "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
         "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
+        "fast_turns": (FAST_TURNS, SAVES_UPDATES, kill_between_two_parts),
         "fast_two_bits": (FAST_TWO_BITS, OWN_SHARD, stop_in_mid_sync),
         "transformers": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
         "pretrained": (TRANSFORMERS, OWN_SHARD, stop_gracefully),

@@ -1,6 +1,7 @@
 """The rows that `diloco.sft` reads, and how many of them reach the model. Also the DPO example."""
 
 import contextlib
+import errno
 import gzip
 import io
 import logging
@@ -20,6 +21,7 @@ from diloco.sft import __main__ as sft
 from diloco.sft import check
 from diloco.sft.cache import close_downloads
 from diloco.sft.files import Decoder
+from diloco.sft.plan import PLAN_FORMAT
 
 import sft_support
 import tokenizers
@@ -39,7 +41,7 @@ class Rows(Case):
     def prepared(self, flags: str, plan: Any = None) -> Any:
         """Returns the trainer of a site that is about to join."""
         with (
-            mock.patch("diloco.sft.plan._fetch_plan", return_value=plan or {"format": 3}),
+            mock.patch("diloco.sft.plan._fetch_plan", return_value=plan or {"format": PLAN_FORMAT}),
             mock.patch("diloco.huggingface.train") as train,
             mock.patch.object(sft, "save_model"),
         ):
@@ -80,12 +82,18 @@ class Rows(Case):
         tokenizer.save_pretrained("base")
         self.enterContext(mock.patch.multiple("diloco.sft.files", _LONG_LINE=200, _PART=50))
         self.enterContext(mock.patch("diloco.sft.text._PIECE_CHARACTERS", 50))
-        # Without spaces, a cut may fall inside a token, and then only the text is the same.
-        for line, view in ((words, list), (words.replace(" ", ""), tokenizer.decode)):
-            Path("line.txt").write_text(line)
-            self.assertLessEqual(max(map(len, Decoder().lines("line.txt"))), 51)
-            rows = self.prepared("--dataset_name line.txt --max_length 4096").train_dataset
-            self.assertEqual(view(rows[0]["input_ids"]), view(tokenizer.encode(f"{line}\n<end>")))
+        flags = "--dataset_name line.txt --max_length 4096"
+        # Without spaces, the cuts fall inside tokens. Short lines follow the long one.
+        for line in (words, words.replace(" ", "")):
+            Path("line.txt").write_text(f"{line}\n{BOOK[:180]}")
+            self.assertLessEqual(max(map(len, Decoder().lines("line.txt", cuts=True))), 51)
+            whole = self.prepared(flags, {"format": 3}).train_dataset[0]["input_ids"]
+            first = tokenizer.encode(f"{line}\n")
+            self.assertEqual(whole[: len(first)], first)
+            self.assertEqual(self.prepared(flags).train_dataset[0]["input_ids"], whole)
+        # A run that has started keeps its division, in which the line is in one part.
+        rows = self.prepared(f"{flags} --dataset_part 1/2", {"format": 3}).train_dataset
+        self.assertEqual(rows[0]["input_ids"][: len(first)], first)
         Path("line.txt").write_text(f"{words}\xe9", "cp1252")
         self.assertIn(f"1, character {len(words) + 1} ", self.refusal("--dataset_name line.txt"))
 
@@ -106,6 +114,21 @@ class Rows(Case):
         self.assertIn("--accept_rows cut", self.refusal(f"{flags} --max_length 3"))
         tiny(self.home.path("base"), template=sft_support.TEMPLATE.replace(">", "?"))
         self.assertEqual(self.texts(self.prepared(flags).train_dataset)[0][1], "?")
+
+    def test_a_mixture_is_read_again_when_its_second_file_changes(self) -> None:
+        write_rows("first.jsonl", [chat("q", "a")])
+        entries = [f"{{path: json, data_files: {name}.jsonl}}" for name in ("first", "second")]
+        Path("mixture.yaml").write_text(f"datasets: [{', '.join(entries)}]")
+        for answer in "bc":
+            write_rows("second.jsonl", [chat("q", answer)])
+            os.utime("second.jsonl", (0, 0))
+            rows = self.prepared("--config mixture.yaml").train_dataset
+            self.assertEqual(self.texts(rows), ["q>a\x04", f"q>{answer}\x04"])
+
+    def test_a_full_cache_is_not_blamed_on_the_rows(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a")])
+        with mock.patch("datasets.load_dataset", side_effect=OSError(errno.ENOSPC, "full")):
+            self.assertIn("set HF_DATASETS_CACHE", self.refusal("--dataset_name rows.jsonl"))
 
     def test_the_calls_of_a_chat_are_checked_with_one_rendering(self) -> None:
         template = sft_support.TEMPLATE.replace("\x04", "{{ turn.tool_calls }}\x04")

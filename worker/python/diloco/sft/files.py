@@ -48,8 +48,7 @@ _MAX_RECORD = 256 << 20  # A line of JSON Lines or a cell of a table has at most
 csv.field_size_limit(_MAX_RECORD)
 _LONG_LINE = 256 << 10  # A text's line of so many characters is read in parts.
 _PART = 32 << 10
-# A part ends where tokenizers split in any case: before a space, or else before a punctuation mark.
-_CUTS = re.compile(r"(?<=\S) \S"), re.compile(r"(?<=\w)[,.;\u3001\u3002\uff0c]")
+_CUT = re.compile(r"(?<=\S) \S")  # A part ends between two words, if the line has any.
 
 
 def listed(items: Iterable[object]) -> str:
@@ -130,16 +129,16 @@ def unpacked(files: list[str]) -> list[str]:
     return [*manager.iter_files(manager.extract([*map(str, files)]))]
 
 
-def _parts(text: TextIO) -> Iterator[tuple[int, int, str]]:
+def _parts(text: TextIO, cuts: bool) -> Iterator[tuple[int, int, str]]:
     """Yields each line's number, and its parts with their offsets. Only a long line has several."""
     for number in itertools.count(1):
-        rest, start = text.readline(_LONG_LINE), 0
+        rest, start = text.readline(_LONG_LINE if cuts else -1), 0
         if not rest:
             return
-        is_long = len(rest) == _LONG_LINE
+        is_long = cuts and len(rest) == _LONG_LINE
         while is_long and len(rest) > _PART:
-            found = (cut.search(rest, _PART // 2, _PART) for cut in _CUTS)
-            end = next((match.start() for match in found if match), _PART)
+            match = _CUT.search(rest, _PART // 2, _PART)
+            end = match.start() if match else _PART
             yield number, start, rest[:end]
             start += end
             rest = rest[end:] + ("" if rest.endswith("\n") else text.readline(end))
@@ -175,10 +174,10 @@ class Decoder:
     encoding: str = "utf-8"
     skip_bad: bool = False
 
-    def lines(self, file: str) -> Iterator[str]:
-        """Yields the valid lines of a plain text, each with one newline. A long one is in parts."""
+    def lines(self, file: str, cuts: bool) -> Iterator[str]:
+        """Yields the valid lines of a text, each with one newline. `cuts` divides a long one."""
         with self._open(file, newline=None) as text:
-            for number, start, part in _parts(text):
+            for number, start, part in _parts(text, cuts):
                 if self._is_valid(file, f"line {number}", part, start):
                     yield part if start else part.lstrip("\ufeff")
                 elif start and part.endswith("\n"):
@@ -212,13 +211,14 @@ class Decoder:
             with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=directory) as partial:
                 self._copy(file, builder, partial)
                 partial.flush()
+                os.fsync(partial.fileno())  # A restart trusts the copy, also after a power cut.
                 with contextlib.suppress(FileExistsError):
                     copy.hardlink_to(partial.name)
         return [str(copy) for copy in copies]
 
     def _copy(self, file: str, builder: Any, out: Any) -> None:
         if builder.name == "text":
-            out.writelines(self.lines(file))
+            out.writelines(self.lines(file, cuts=False))
         elif builder.name == "json":
             with self._open(file, newline=None) as text:
                 out.writelines(self._json(file, text))

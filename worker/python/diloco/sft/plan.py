@@ -26,7 +26,7 @@ from .._base.watchdog import notify
 from .coverage import Coverage
 
 PLAN_FILE = "site-plan.json"  # The initial file carries it, and the coordinator serves it.
-PLAN_FORMAT = 3
+PLAN_FORMAT = 4
 _SAMPLED_ROWS = 2000
 _MAX_STREAMED_ROWS = 20_000  # Every rank holds them in memory.
 
@@ -81,7 +81,7 @@ def train(trainer: Any) -> Coverage:
         if "steps" in plan:
             text += f", so the planned {plan['steps']} steps are {plan['steps'] / steps:.2f} passes"
             # The releases that wrote earlier plans kept no record of the rows.
-            is_whole_pass = plan["steps"] >= steps and plan.get("format", 1) >= PLAN_FORMAT
+            is_whole_pass = plan["steps"] >= steps and plan.get("format", 1) >= 3
         if trainer.is_world_process_zero():
             notify(f"{text}; sites weigh {'by their data' if epoch_steps else 'equally'}")
     elif not legacy and trainer.args.train_sampling_strategy != "sequential":

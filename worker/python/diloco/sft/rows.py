@@ -4,6 +4,7 @@ The command calls `load_splits`, and gives the result to TRL's trainer.
 """
 
 import dataclasses
+import errno
 import glob
 import hashlib
 import json
@@ -37,7 +38,8 @@ def load_splits(
 
     `own` has the command's own flags. A run keeps the rows of the release that has planned it. In
     `plan_format` 1, each line of a text is a row, and validation rows are drawn at random. Before
-    format 3, the training split keeps its copies of validation rows.
+    format 3, the training split keeps its copies of validation rows. Before format 4, no
+    piece of a text ends inside a line.
     """
     legacy, decoder = plan_format == 1, Decoder(own.encoding, own.skip_bad)
     source = "`datasets`" if mixture.datasets else script.dataset_name
@@ -59,20 +61,27 @@ def load_splits(
             found = _load_mixture(mixture, args, decoder)
         else:
             in_passages = bool(mixture.test_split_size or own.dataset_part)
-            found = _load(script, args, read, decoder, in_passages, legacy)
+            found = _load(script, args, read, decoder, in_passages, plan_format)
     except DilocoError:
         raise
     except MemoryError:
         raise DilocoError(f"{source} does not fit into the memory; split it into files") from None
     except Exception as error:  # Each format's reader has its own exceptions.
-        if isinstance(error.__cause__, DilocoError):
-            raise error.__cause__ from None
-        raise DilocoError(f"{source} is empty or invalid: {error.__cause__ or error!r}") from None
+        cause = error.__cause__ or error
+        if isinstance(cause, DilocoError):
+            raise cause from None
+        if isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise DilocoError(
+                f"the cache {datasets.config.HF_DATASETS_CACHE} has no room for {source}; delete "
+                "it, or set HF_DATASETS_CACHE to a directory on a larger disk"
+            ) from None
+        raise DilocoError(f"{source} is empty or invalid: {cause!r}") from None
     for name in read:
         if (first := next(iter(found.get(name, ())), None)) is None:
             raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
         if isinstance(found[name], datasets.Dataset):  # The keys of all later steps follow from it.
-            found[name]._fingerprint = cache_key(found[name]._fingerprint)
+            # A mixture is cached beside its first dataset, so the key must name the others.
+            found[name]._fingerprint = cache_key(found[name]._fingerprint, found[name].cache_files)
         if EDGES in first:
             continue
         problems = for_each_row(found[name], args, _problem_of, args.dataset_text_field)
@@ -169,7 +178,7 @@ def _hash(row: dict[str, Any]) -> float:
 
 
 def _load(
-    script: Any, args: Any, splits: list[str], decoder: Decoder, in_passages: bool, legacy: bool
+    script: Any, args: Any, splits: list[str], decoder: Decoder, in_passages: bool, plan_format: int
 ) -> Any:
     options = {"path": script.dataset_name, "name": script.dataset_config}
     file = Path(script.dataset_name).absolute()
@@ -183,9 +192,12 @@ def _load(
         raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
     builder = _report_files(options, splits, args)
     local = _local_files(builder, splits)
-    if file.exists() and local and _reads_lines(builder) and not legacy:
-        is_stream = script.dataset_streaming
-        return {name: load_texts(local[name], decoder, is_stream, in_passages) for name in local}
+    if file.exists() and local and _reads_lines(builder) and plan_format > 1:
+        is_stream, cuts = script.dataset_streaming, plan_format >= 4
+        return {
+            name: load_texts(files, decoder, is_stream, in_passages, cuts)
+            for name, files in local.items()
+        }
     options = _strict_options(options, builder, local, decoder, args)
     return datasets.load_dataset(**options, streaming=script.dataset_streaming)
 

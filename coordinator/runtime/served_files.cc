@@ -1,6 +1,7 @@
 #include "coordinator/runtime/served_files.h"
 
 #include <algorithm>
+#include <cstdint>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
@@ -69,25 +70,23 @@ absl::StatusOr<std::string> ServedFiles::ReadShard(const Digest& digest,
         absl::StrCat("no validation shard has the digest ", digest.Short()));
   }
   VerifiedShard& verified = *verified_;
-  std::shared_ptr<const std::string> content;
-  {
-    MutexLock lock(&verified.mu);
-    if (verified.digest == digest) content = verified.content;
-  }
-  if (content == nullptr) {
+  // All workers ask at once, and each must not load its own copy of the shard.
+  MutexLock lock(&verified.mu);
+  if (verified.content == nullptr || verified.digest != digest) {
+    verified.content.reset();
     ASSIGN_OR_RETURN(const ServedFile file, Find(digest));
-    ASSIGN_OR_RETURN(std::string read, ReadFile(run_->options.fs, file.path));
+    ASSIGN_OR_RETURN(std::string read,
+                     ReadFile(run_->options.fs, file.path, UINT64_MAX));
     if (BlockDigest(read) != digest) {
       return absl::DataLossError(absl::StrCat(
           "the validation shard ", file.path,
           " has changed since the coordinator started; put it back"));
     }
-    content = std::make_shared<const std::string>(std::move(read));
-    MutexLock lock(&verified.mu);
     verified.digest = digest;
-    verified.content = content;
+    verified.content = std::make_shared<const std::string>(std::move(read));
   }
-  return content->substr(std::min<uint64_t>(offset, content->size()), bytes);
+  const std::string& content = *verified.content;
+  return content.substr(std::min<uint64_t>(offset, content.size()), bytes);
 }
 
 absl::StatusOr<LocatedFile> ServedFiles::Locate(const std::string& reader,

@@ -90,6 +90,8 @@ absl::Status SliceEvaluator::Fill(const EvalView& eval, SparseShard& shard,
                                   uint64_t first, uint64_t end) {
   const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kDownload,
                                 0, ~0ull);
+  // A copy that was deleted would come back with zeros in place of its ids.
+  if (!s_.options.fs->Exists(shard.path)) shard.held.clear();
   ASSIGN_OR_RETURN(const std::unique_ptr<WritableFile> file,
                    s_.options.fs->OpenForWrite(shard.path));
   if (shard.held.empty()) {

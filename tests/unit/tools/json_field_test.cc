@@ -1,7 +1,9 @@
 #include "common/text/json_field.h"
 
 #include <nlohmann/json.hpp>
+#include <random>
 #include <string>
+#include <vector>
 
 #include "tests/support/catch.h"
 
@@ -44,6 +46,51 @@ TEST_CASE("the scanner agrees with the library on every damaged line") {
       check(std::string(whole).insert(at, 1, c));
     }
   }
+}
+
+TEST_CASE("the scanner agrees with the library on random objects") {
+  const std::vector<std::string> pieces = {"a",
+                                           "eight by",
+                                           "\xc3\xa9",
+                                           "\xf0\x9f\xa6\x99",
+                                           "\x7f",
+                                           "\t",
+                                           "\"",
+                                           "\\",
+                                           "\\\\",
+                                           "\\\"",
+                                           "\\n",
+                                           "\\u0000",
+                                           "\\u007f",
+                                           "\\u0080",
+                                           "\\u07ff",
+                                           "\\u0800",
+                                           "\\uffff",
+                                           "\\ud800\\udc00",
+                                           "\\udbff\\udfff",
+                                           "\\ud800",
+                                           "\\udc00"};
+  const std::vector<std::string> keys = {"text", "te\\u0078t", "Text", "a", ""};
+  std::mt19937 random(1);
+  int scanned = 0;
+  for (int i = 0; i < 20000; ++i) {
+    std::string line = "{";
+    for (auto left = 1 + (random() % 3); left > 0; --left) {
+      const bool nested = random() % 4 == 0;
+      line += "\"" + keys[random() % keys.size()] + "\":";
+      line += nested ? R"([{"text":")" : "\"";
+      for (auto count = random() % 6; count > 0; --count)
+        line += pieces[random() % pieces.size()];
+      line += nested ? "\"}]" : "\"";
+      line += left > 1 ? "," : "}";
+    }
+    const auto text = ScanJsonField(line, "text");
+    if (!text.has_value()) continue;
+    ++scanned;
+    INFO(line);
+    REQUIRE(*text == nlohmann::json::parse(line).at("text").get<std::string>());
+  }
+  CHECK(scanned > 1000);
 }
 
 }  // namespace

@@ -138,11 +138,13 @@ class Sweep(train_test.TrainerCase):
         biases = {each["bias"]: model.get_buffer(each["bias"]) for each in routers if each["bias"]}
         tensors = dict(model.named_parameters()) | biases
         before = {name: values.detach().clone() for name, values in tensors.items()}
+        same = [name for name, values in tensors.items() if values.numel()]
         for number in (1, 2, 3):
             step = {"number": number, "position": number, "lr": 1e-2, "weight_decay": 0}
             reply = self.step(made, bf16=number == 3, **step)
             self.assertIsNotNone(reply["loss_sum"])
-        same = [name for name, now in tensors.items() if now.numel() and now.equal(before[name])]
+            # A routing bias moves by signs, so later steps may cancel the first exactly.
+            same = [name for name in same if tensors[name].equal(before[name])]
         self.assertEqual(sorted(same), description["frozen"])
         self.assertTrue(all(each["bias"] or each["loss_weight"] for each in routers))
         kind = "learns, balanced by " + ("bias" if biases else "loss") if routers else "learns"

@@ -51,7 +51,8 @@ def plain_loop(model: Any, device: torch.device, micro_batch: int) -> Step:
 def run(flags: argparse.Namespace, description: Any) -> None:
     own, ranks = step_models.machine(flags.micro_batch), Ranks()
     device = launcher.join_ranks(own, launcher.Processes())
-    is_gpu = device.type == "cuda"
+    if is_gpu := device.type == "cuda":
+        placement.prepare_gpu(device)
     before = 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     model = site.build_model(description, None)
     placed = placement.plan(model, description, own, device, ranks)

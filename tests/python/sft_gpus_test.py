@@ -112,7 +112,8 @@ class Gpus(Case):
                 with contextlib.redirect_stderr(io.StringIO()) as printed:
                     self.assertEqual(sft.main(flags), 75)
             self.assertIn("start the site again", printed.getvalue())
-        self.assertFalse(gpus.is_passing_fault(torch.AcceleratorError("CUDA error: out of memory")))
+        for text in ("CUDA error: out of memory", "NCCL error: out of memory"):
+            self.assertFalse(sft._is_passing_fault(torch.AcceleratorError(text)))
 
     def test_the_launcher_leaves_the_choice_of_hub_kernels_open(self) -> None:
         with mock.patch.dict(os.environ):

@@ -7,9 +7,11 @@ from unittest import mock
 
 import torch
 import train_test
+from transformers.models.gemma2 import modeling_gemma2 as gemma2
 from transformers_run import LLAMA, SHAPES
 
-from diloco.train import attention, faults, loss, memory, norms, on_disk, site, trainer, utilisation
+from diloco._base import faults
+from diloco.train import attention, loss, memory, norms, on_disk, site, trainer, utilisation
 
 GPT_OSS = LLAMA | {"model_type": "gpt_oss", "num_local_experts": 4, "num_experts_per_tok": 2}
 GEMMA2 = LLAMA | {"model_type": "gemma2", "final_logit_softcapping": 0.5, "sliding_window": 8}
@@ -99,6 +101,33 @@ class Attention(Case):
                 self.assertEqual(model.config._attn_implementation, implementation)
         self.assertEqual(len(logs.output), 1)
 
+    def test_a_pass_continues_if_the_mask_of_flex_attention_does_not_compile(self) -> None:
+        made, model = self.trainer(GEMMA2)
+        wanted = self.gradients(made, model, self.rows(2, 24))
+        made._attention = attention.Attention(model, can_compile=True)
+        failing = mock.Mock(side_effect=RuntimeError("no C compiler"))
+        with mock.patch("torch.compile", return_value=failing), self.assertLogs("diloco") as logs:
+            self.assert_same(self.gradients(made, model, self.rows(2, 24)), wanted)
+        self.assertRegex(logs.output[0], "masked blocks.*no C compiler")
+
+    def test_a_layer_is_recomputed_with_flex_attention_after_a_later_one_has_failed(self) -> None:
+        self.enterContext(torch.compiler.set_stance("force_eager"))
+        made, model = self.trainer(GEMMA2, recompute=True)
+        wanted = self.gradients(made, model, self.rows(2, 24))
+        made._attention = attention.Attention(model, can_compile=True)
+
+        def flex(module: Any, *inputs: Any, **named: Any) -> Any:
+            """Keeps other tensors for the backward pass than the family's own attention does."""
+            if module.layer_idx:
+                raise RuntimeError("out of resource: shared memory")
+            is_seen = attention.create_mask(inputs[3].mask_mod, 1, 1, 24, 24, "cpu")
+            own = gemma2.eager_attention_forward(module, *inputs[:3], is_seen.log(), **named)
+            return own[0].exp().log(), None
+
+        made._attention._flex = flex
+        with self.assertLogs("diloco", "WARNING"):
+            self.assert_same(self.gradients(made, model, self.rows(2, 24)), wanted)
+
 
 class Step(Case):
     def test_a_model_that_does_not_compile_trains_after_one_line(self) -> None:
@@ -112,6 +141,17 @@ class Step(Case):
             for _ in range(2):
                 self.assert_same(self.gradients(made, model, self.rows(2, 8)), wanted)
         self.assertRegex("\n".join(logs.output), r"\A.*without compiling.*no C compiler\Z")
+
+    def test_a_compiled_part_in_fp32_has_gradients_in_fp32(self) -> None:
+        def route(weight: torch.Tensor) -> torch.Tensor:
+            with torch.autocast("cpu", enabled=False):
+                return weight @ weight
+
+        weight = torch.randn(8, 8, requires_grad=True)
+        with torch.autocast("cpu", torch.bfloat16):
+            compiled = trainer.Compiler("aot_eager").call("router", route, weight)
+        got, wanted = (torch.autograd.grad(y.sum(), weight) for y in (compiled, route(weight)))
+        torch.testing.assert_close(got, wanted)
 
     def test_only_as_many_blocks_as_necessary_are_recomputed(self) -> None:
         description, _ = self.written("--from-scratch", shape=LLAMA | {"num_hidden_layers": 8})
@@ -146,10 +186,11 @@ class Step(Case):
             ("cuDNN error: CUDNN_STATUS_INTERNAL_ERROR_DEVICE_ALLOCATION_FAILED", True, True),
             ("NCCL Error 1: unhandled cuda error: out of memory", False, True),
             ("CUDA error: uncorrectable ECC error encountered", False, True),
+            ("CUDA error: device-side assert triggered", False, False),
             ("mat1 and mat2 shapes cannot be multiplied", False, False),
         ):
             error = RuntimeError(text)
-            found = (faults.is_out_of_memory(error), faults.is_temporary(error))
+            found = (faults.needs_smaller_pass(error), faults.is_temporary(error))
             self.assertEqual(found, (is_memory, is_temporary), text)
 
 

@@ -321,6 +321,8 @@ class Launching(unittest.TestCase):
         for device, wanted in (("cuda:2", torch.device("cuda:3")), ("cpu", None)):
             launcher.join_ranks(machine(device=device), second_rank)
             self.assertEqual(dist.init_process_group.call_args.kwargs["device_id"], wanted)
+        precision.assert_not_called()  # It would override the setting `tf32` of diloco.sft.
+        placement.prepare_gpu(torch.device("cuda:3"))
         precision.assert_called_once_with("high")
         limit = torch.cuda.set_per_process_memory_fraction
         limit.assert_called_once_with(15 / 32, torch.device("cuda:3"))

@@ -23,6 +23,7 @@ import torch
 
 from .. import DilocoError, TemporaryDilocoError
 from .._base.driver import old_driver_error
+from .._base.faults import is_out_of_memory, is_temporary
 from .._base.ranks import Ranks
 from .._base.watchdog import notify
 from .._coordinator.run_file import run_file_text
@@ -114,12 +115,17 @@ def main(arguments: list[str]) -> int:
         print(f"diloco.sft: {error}", file=sys.stderr)
         return os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
     except RuntimeError as error:
-        if not gpus.is_passing_fault(error):
+        if not _is_passing_fault(error):
             raise
         cause = "a GPU or another rank has failed; start the site again"
         print(f"diloco.sft: {cause}: {error}", file=sys.stderr)
         return os.EX_TEMPFAIL
     return 0
+
+
+def _is_passing_fault(error: Exception) -> bool:
+    """The batch is the user's, so a restart would run out of memory again."""
+    return is_temporary(error) and not is_out_of_memory(error)
 
 
 def _parse(parser: Any, flags: list[str]) -> list[Any]:
@@ -279,7 +285,7 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any, own: Any) -> Non
     except DilocoError:
         raise
     except Exception as error:  # A template without marks has no exception of its own.
-        if gpus.is_passing_fault(error):
+        if _is_passing_fault(error):
             raise
         advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error

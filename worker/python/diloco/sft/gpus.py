@@ -8,7 +8,6 @@ import contextlib
 import dataclasses
 import math
 import os
-import re
 import sys
 from collections.abc import Iterator
 from datetime import timedelta
@@ -28,16 +27,6 @@ from .plan import _fetch_plan
 _STATE_COPIES = 5  # A weight has a gradient, two moments, and a copy in bf16 or in DDP's buckets.
 _STATE_SHARE = 0.7  # The activations need the rest of a GPU's memory.
 _LAUNCHED = "DILOCO_SFT_LAUNCHED"
-_GPU_FAULT = re.compile(r"NCCL|CUDA error|gloo.*(Connection|Timed out)", re.DOTALL)
-_OWN_FAULT = re.compile(r"out of memory|ALLOC_FAILED|device-side assert")
-
-
-def is_passing_fault(error: BaseException) -> bool:
-    """Whether a GPU or another rank has failed, so that a restart may succeed."""
-    is_fault = isinstance(error, dist.DistError | torch.AcceleratorError) or (
-        isinstance(error, RuntimeError) and _GPU_FAULT.search(str(error)) is not None
-    )
-    return is_fault and not _OWN_FAULT.search(str(error))
 
 
 def needs_ranks(args: Any, model: Any) -> bool:
@@ -65,7 +54,6 @@ def join_if_launched() -> None:
             sys.exit(os.EX_TEMPFAIL)
         machine = dataclasses.replace(train.placement.Machine(**settings), device="auto")
         train.launcher.join_ranks(machine, train.launcher.find_processes(machine, None, 1, 0))
-        torch.set_float32_matmul_precision("highest")  # Here the setting `tf32` decides.
 
 
 def keep_planned_batch(args: Any) -> None:

@@ -15,8 +15,8 @@ import torch.distributed as dist
 
 from .._base.bridge import Message
 from .._base.errors import DilocoError
+from .._base.faults import is_temporary
 from .._base.log import logger
-from .faults import is_temporary
 from .launcher import find_processes, join_ranks, supervise
 from .placement import Machine
 from .site import ask_bridge, run_site

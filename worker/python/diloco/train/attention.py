@@ -70,7 +70,10 @@ class Attention:
             from transformers.integrations.flex_attention import flex_attention_forward
 
             self._flex = flex_attention_forward
-            library().AttentionInterface.register(_FLEX, self._flex_or_eager)
+            # A layer's recomputation must attend as its forward pass did, even if another fails.
+            self._served: set[torch.nn.Module] = set()
+            library().AttentionInterface.register(_FLEX, self._attend)
+            library().AttentionMaskInterface.register(_FLEX, self._mask)
 
     def choose(self, length: int, is_masked: bool) -> None:
         config = self._model.config
@@ -82,23 +85,41 @@ class Attention:
         # With a mask and such a length, cuDNN has returned NaN gradients on H100s.
         torch.backends.cuda.enable_cudnn_sdp(not needs_mask or length % 128 != 64)
 
-    def _flex_or_eager(self, *inputs: Any, **named: Any) -> Any:
-        """If the kernel fails to compile, the family's own attention completes the pass."""
-        if torch.compiler.is_compiling():
-            return self._flex(*inputs, **named)
+    def _mask(self, **named: Any) -> Any:
+        """transformers compiles the making of a block mask, outside the blocks' fallback."""
+        masks = library().masking_utils
         if self._has_flex:
             try:
-                return self._flex(*inputs, **named)
+                return masks.flex_attention_mask(**named)
             except Exception as error:
-                logger.warning("attention computes masked blocks too, after %s", first_line(error))
-                self._has_flex = False
-        module, query, key, value, mask = inputs
+                self._give_up(error)
+        return masks.eager_mask(**named)
+
+    def _attend(
+        self, module: Any, query: Any, key: Any, value: Any, attention_mask: Any, **named: Any
+    ) -> Any:
+        """If the kernel fails to compile, the family's own attention completes the pass."""
+        mask = attention_mask
         if isinstance(mask, BlockMask):
+            if torch.compiler.is_compiling():
+                return self._flex(module, query, key, value, mask, **named)
+            if self._has_flex or module in self._served:
+                try:
+                    output = self._flex(module, query, key, value, mask, **named)
+                    self._served.add(module)
+                    return output
+                except Exception as error:
+                    self._give_up(error)
+                    self._served.discard(module)
             sizes = (len(query), 1, query.size(2), key.size(2))
             is_seen = create_mask(mask.mask_mod, *sizes, query.device)
             mask = query.new_zeros(sizes).masked_fill(~is_seen, torch.finfo(query.dtype).min)
         own = getattr(sys.modules[type(module).__module__], _EAGER)
         return own(module, query, key, value, mask, **named)
+
+    def _give_up(self, error: Exception) -> None:
+        logger.warning("attention computes masked blocks too, after %s", first_line(error))
+        self._has_flex = False
 
 
 def windows(config: Any) -> list[int]:

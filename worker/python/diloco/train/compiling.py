@@ -13,9 +13,9 @@ from typing import Any
 import torch
 from torch.utils.checkpoint import checkpoint
 
+from .._base.faults import is_out_of_memory, is_temporary
 from .._base.log import logger
 from .architecture import blocks_of
-from .faults import is_out_of_memory, is_temporary
 
 _MAX_GRAPHS = 64  # Each kind of block has one for each size of a pass.
 
@@ -48,7 +48,7 @@ class Compiler:
     def __init__(self, backend: str | None) -> None:
         self.is_on = backend is not None
         self._backend = backend
-        self.failed: set[Hashable] = set()
+        self._failed: set[Hashable] = set()
         self._compiled: dict[Callable[..., Any], Callable[..., Any]] = {}
         if backend:
             import torch._functorch.config
@@ -56,25 +56,27 @@ class Compiler:
             torch._dynamo.config.recompile_limit = _MAX_GRAPHS
             # The backward pass could not recover from a failure to compile.
             torch._functorch.config.force_non_lazy_backward_lowering = True
+            # It runs outside autocast, which would round the gradients of routers to bf16.
+            torch._functorch.config.backward_pass_autocast = "off"
 
     def call(
         self, kind: Hashable, function: Callable[..., Any], *inputs: Any, run: Any = _call
     ) -> Any:
         """`run` gets the chosen form of the function, and the inputs."""
-        if not self._backend or kind in self.failed:
+        if not self._backend or kind in self._failed:
             return run(function, *inputs)
-        if function not in self._compiled:
-            # With static shapes, a recomputation finds the same graph as its forward pass.
-            self._compiled[function] = torch.compile(
-                function, backend=self._backend, fullgraph=True, dynamic=False
-            )
         try:
+            if function not in self._compiled:
+                # With static shapes, a recomputation finds the same graph as its forward pass.
+                self._compiled[function] = torch.compile(
+                    function, backend=self._backend, fullgraph=True, dynamic=False
+                )
             return run(self._compiled[function], *inputs)
         except Exception as error:  # An error of the model itself recurs below.
             reason = first_line(error)
-        if not self.failed:
+        if not self._failed:
             logger.warning("a part of the model trains without compiling, after %s", reason)
-        self.failed.add(kind)
+        self._failed.add(kind)
         return run(function, *inputs)
 
 

@@ -25,7 +25,6 @@ _PARENT = "DILOCO_LAUNCHER_PID"
 _STORE = "DILOCO_RANK_STORE"
 _PR_SET_PDEATHSIG = 1
 _POLL_SECONDS = 0.05
-_MAX_RESERVED_BYTES = 2 << 30
 # The other ranks get this long after the first has exited. Only one that hangs needs it all.
 _STRAGGLER_SECONDS = 15
 
@@ -132,19 +131,7 @@ def join_ranks(machine: Machine, processes: Processes) -> torch.device:
     device = _open_device(machine, processes)
     if processes.total > 1:
         _form_group(processes, device)
-    if device.type == "cuda":
-        torch.set_float32_matmul_precision("high")  # Products in fp32 use TF32.
-        _limit_allocator(device)
     return device
-
-
-def _limit_allocator(device: torch.device) -> None:
-    """CUDA, cuBLAS and NCCL allocate outside PyTorch's cache, and cannot make it give way."""
-    settings = "".join(os.environ.get(f"PYTORCH_{kind}ALLOC_CONF", "") for kind in ("", "CUDA_"))
-    if "per_process_memory_fraction" not in settings:
-        free, total = torch.cuda.mem_get_info(device)
-        reserved = min(free // 16, _MAX_RESERVED_BYTES)
-        torch.cuda.set_per_process_memory_fraction((free - reserved) / total, device)
 
 
 def _form_group(processes: Processes, device: torch.device) -> None:

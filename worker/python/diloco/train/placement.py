@@ -1,10 +1,11 @@
 """Puts a model on this rank's device, whole or as FSDP2's shards, and says what room is left.
 
-site.py calls `plan` and then `place`. `MicroBatch` sizes its passes from the room that remains.
+site.py calls `prepare_gpu`, `plan` and `place`. `MicroBatch` sizes its passes from what remains.
 """
 
 import contextlib
 import itertools
+import os
 import re
 import socket
 import subprocess
@@ -23,6 +24,7 @@ from .memory import Estimate
 
 _BRIDGE_BYTES = 24  # On a CPU, the global model and a checkpoint share the same memory.
 _USABLE_SHARE = 0.9  # CUDA, NCCL and the allocator's gaps need the rest.
+_MAX_RESERVED_BYTES = 2 << 30
 _USUAL_LENGTH = 2048
 _NVLINK_SHARE = 0.25  # Over NVLink, shards cost so little that a larger replica is a waste.
 
@@ -59,6 +61,16 @@ class Placement:
     def room_bytes(self, is_narrow: bool) -> int:
         """Returns what the model and its optimiser leave for a pass."""
         return self.memory_bytes - self.estimate.state(self.shards, is_narrow)
+
+
+def prepare_gpu(device: torch.device) -> None:
+    """Turns on TF32, and leaves room for CUDA, cuBLAS and NCCL, which PyTorch's cache would not."""
+    torch.set_float32_matmul_precision("high")
+    settings = "".join(os.environ.get(f"PYTORCH_{kind}ALLOC_CONF", "") for kind in ("", "CUDA_"))
+    if "per_process_memory_fraction" not in settings:
+        free, total = torch.cuda.mem_get_info(device)
+        reserved = min(free // 16, _MAX_RESERVED_BYTES)
+        torch.cuda.set_per_process_memory_fraction((free - reserved) / total, device)
 
 
 def plan(

@@ -16,6 +16,7 @@ import torch
 
 from .._base.bridge import Bridge, Message
 from .._base.errors import Cause, DilocoError
+from .._base.faults import is_out_of_memory
 from .._base.log import logger
 from .._base.pulse import Activity
 from .._base.ranks import Ranks
@@ -33,9 +34,8 @@ from .architecture import (
     skeleton,
 )
 from .constants import load_constants
-from .faults import is_out_of_memory
 from .micro_batch import does_not_fit
-from .placement import Machine, place, plan
+from .placement import Machine, place, plan, prepare_gpu
 from .trainer import Trainer
 
 # A rank gets a signal to its process group, and the same one from its launcher.
@@ -60,6 +60,8 @@ def run_site(
     """Trains until the run ends or the site leaves it. `code` is a directory that is trusted."""
     if device.type == "cpu":
         avoid_gpu_kernels()
+    else:
+        prepare_gpu(device)
     library()  # A missing package must not cost the token.
     with contextlib.closing(Ranks("run diloco.train")) as ranks:
         description = _fetch_description(settings, ranks)

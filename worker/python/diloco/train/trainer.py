@@ -15,6 +15,7 @@ import torch
 import torch.distributed as dist
 
 from .._base.bridge import Message
+from .._base.faults import is_of_collective, needs_smaller_pass
 from .._base.log import logger
 from .._base.ranks import Ranks
 from .._model.parameters import Parameters
@@ -22,7 +23,6 @@ from .._model.tensors import Selection
 from .architecture import Description, router_loss_factor
 from .attention import Attention
 from .compiling import Blocks, Compiler, backend_for
-from .faults import is_of_collective, is_out_of_memory
 from .loss import NOT_COUNTED, deferred_logits, summed_loss
 from .micro_batch import MicroBatch, does_not_fit
 from .norms import fused_forwards
@@ -85,7 +85,7 @@ class Trainer:
             rows = torch.frombuffer(data, dtype=torch.int32).view(request["shape"])
             return (self._train if request["op"] == "train" else self._evaluate)(request, rows)
         except (RuntimeError, MemoryError) as error:
-            if is_out_of_memory(error):
+            if needs_smaller_pass(error):
                 raise does_not_fit(self._placement, "the optimiser") from error
             # A collective fails when another rank has died, and the bridges know which.
             failure = self._ranks.failure if is_of_collective(error) else None
@@ -163,7 +163,7 @@ class Trainer:
                         losses.append(self._pass(request, part))
                 return torch.stack(losses).sum()
             except (RuntimeError, MemoryError) as error:
-                if not is_out_of_memory(error):
+                if not needs_smaller_pass(error):
                     raise
             # The exception has kept the failed pass's tensors until here.
             micro_batch.shrink(math.ceil(largest / count))

@@ -137,7 +137,7 @@ void PrintPlan(const Invocation& invocation, const ForkPlan& plan,
     json["run"] = plan.config.run;
     if (created != nullptr) {
       json["lineage"] = ToHex(created->lineage);
-      json["digest"] = created->fragments[0].digest.ToHex();
+      json["digest"] = created->fragments.back().digest.ToHex();
     }
     json["folded_tokens"] = plan.first_tokens;
     json["warning"] = plan.warning;
@@ -155,7 +155,7 @@ void PrintPlan(const Invocation& invocation, const ForkPlan& plan,
   }
   std::printf("%s: run %s starts from model %s, version %lu\n",
               plan.config.state.dir.c_str(), created->run.c_str(),
-              created->fragments[0].digest.Short().c_str(),
+              created->fragments.back().digest.Short().c_str(),
               static_cast<unsigned long>(version));
   if (plan.records.empty()) return;
   std::printf("it continues at %s tokens, and admits the trunk's workers\n",

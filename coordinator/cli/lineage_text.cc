@@ -12,7 +12,8 @@ namespace diloco {
 void PrintLineage(const Invocation& invocation, const std::string& state_dir,
                   const LineageStarted& fact, const ScheduleChange* change) {
   const uint64_t version = fact.version();
-  const LineageStarted::Fragment& begin = fact.fragments[0];
+  // The last fragment stands for all, as in `history` and in a worker's log.
+  const LineageStarted::Fragment& begin = fact.fragments.back();
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["state"] = state_dir;

@@ -184,6 +184,7 @@ class Fast(unittest.TestCase):
             cluster.start_worker(0, change=own)
             cluster.wait_log(cluster.workers[0], "has the global model")
             self.assertEqual(cluster.workers[0].terminate(), 0)
+            digest = re.search(r"version=0 digest=(\w+)", cluster.workers[0].log())[1]
             cluster.ctl("resume")
             cluster.start_worker(0, change=own | {"bulk": {"max_rate": "64KiB/s"}})
             cluster.wait_version(1)
@@ -202,7 +203,8 @@ class Fast(unittest.TestCase):
             mixed = cluster.ctl("export", "--out", cluster.path("mixed"), "--version", "1")
             self.assertRegex(mixed.stderr, "middle of a sync.*the nearest is round:0")
             offline("backup", "state", "--out", "backup")
-            offline("restore", "backup", "--out", "restored")
+            restored = offline("restore", "backup", "--out", "restored")
+            self.assertIn(f"version 0, digest {digest},", restored)
             self.assertEqual(json.loads(offline("inspect", "restored", "--json"))["version"], 0)
 
             cluster.start_worker(0, change=own)

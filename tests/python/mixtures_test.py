@@ -1,13 +1,11 @@
 """The trainer transformers balances mixtures, and judges a model by a trial step."""
 
 import json
-import multiprocessing
 from typing import Any
 from unittest import mock
 
 import families_test
 import torch
-import torch.distributed as dist
 import train_test
 import transformers
 from torch.distributed.tensor import DTensor
@@ -41,19 +39,8 @@ class Case(train_test.TrainerCase):
 
     def on_two_shards(self, written: Any, check: Any) -> None:
         """Calls `check` with the trainer and the model on each rank of FSDP2."""
-
-        def main(rank: int) -> None:
-            dist.init_process_group("gloo", f"file://{self.home}/store", rank=rank, world_size=2)
-            check(*self.site(*written, shard="gradients", micro_batch=2, recompute=True))
-            dist.barrier()
-
-        ranks = [multiprocessing.get_context("fork").Process(target=main, args=[n]) for n in (0, 1)]
-        for rank in ranks:
-            rank.start()
-            self.addCleanup(rank.kill)
-        for rank in ranks:
-            rank.join()
-            self.assertEqual(rank.exitcode, 0)
+        settings = {"shard": "gradients", "micro_batch": 2, "recompute": True}
+        self.fork_ranks(2, lambda: check(*self.site(*written, **settings)))
 
 
 class Balancing(Case):

@@ -1,7 +1,6 @@
 """Ten families have one rank's gradients in every placement, and compile once without a break."""
 
 import itertools
-import multiprocessing
 import os
 import unittest
 from collections.abc import Callable
@@ -32,20 +31,7 @@ class Case(step_test.Case):
         self.enterContext(mock.patch.object(loss, "_FEW_LOGITS", 0))
 
     def on_ranks(self, check: Callable[[], None]) -> None:
-        def main(rank: int) -> None:
-            store = f"file://{self.home}/store"
-            dist.init_process_group("gloo", store, rank=rank, world_size=RANKS)
-            check()
-            dist.barrier()
-
-        context = multiprocessing.get_context("fork")
-        ranks = [context.Process(target=main, args=[n]) for n in range(RANKS)]
-        for rank in ranks:
-            rank.start()
-            self.addCleanup(rank.kill)
-        for rank in ranks:
-            rank.join()
-            self.assertEqual(rank.exitcode, 0)
+        self.fork_ranks(RANKS, check)
 
     def placed(self, written: Any, shards: int, **settings: Any) -> Any:
         host = str(dist.get_rank() // shards)

@@ -3,13 +3,16 @@
 import contextlib
 import io
 import json
+import multiprocessing
 import tempfile
 import unittest
+from collections.abc import Callable
 from pathlib import Path
 from unittest import mock
 
 import support  # noqa: F401  (It puts the package and the harness on the path.)
 import torch
+import torch.distributed as dist
 import transformers
 from safetensors import safe_open
 from torch.distributed.tensor import DTensor, distribute_tensor
@@ -209,6 +212,24 @@ class TrainerCase(Case):
         made.attach(Selection(model), ranks)
         made.run({"op": "start", "seed": "1 site", "orthogonalizes": orthogonalizes}, b"")
         return made, model
+
+    def fork_ranks(self, count: int, check: Callable[[], None]) -> None:
+        """Calls `check` on each rank of a new process group."""
+
+        def main(rank: int) -> None:
+            store = f"file://{self.home}/store"
+            dist.init_process_group("gloo", store, rank=rank, world_size=count)
+            check()
+            dist.barrier()
+
+        context = multiprocessing.get_context("fork")
+        ranks = [context.Process(target=main, args=[n]) for n in range(count)]
+        for rank in ranks:
+            rank.start()
+            self.addCleanup(rank.kill)
+        for rank in ranks:
+            rank.join()
+            self.assertEqual(rank.exitcode, 0)
 
     def step(self, made, op="train", bf16=False, position=0, **step):
         ids = torch.randint(256, (6, 17), generator=torch.Generator().manual_seed(0))

@@ -46,7 +46,8 @@ class OrderedTreeBuilder final
  private:
   struct Level {
     Tree* value = nullptr;
-    std::unordered_map<std::string, size_t> places = {};  // Of the keys.
+    // This maps each key to its place.
+    std::unordered_map<std::string, size_t> places = {};
   };
 
   bool Put(Tree value) {
@@ -65,7 +66,7 @@ class OrderedTreeBuilder final
     return true;
   }
 
-  Tree* slot_;  // Takes the next value, unless that belongs to a list.
+  Tree* slot_;  // It takes the next value, unless that belongs to a list.
   std::vector<Level> open_;
 };
 

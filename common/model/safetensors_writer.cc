@@ -48,7 +48,7 @@ const char* DtypeOf(WeightType type) {
 absl::Status CheckFitsType(const std::string& name,
                            absl::Span<const float> values, WeightType type) {
   if (type != WeightType::kFp16) return absl::OkStatus();
-  constexpr float kBeyond = 65520;  // Rounds to infinity, and so does more.
+  constexpr float kBeyond = 65520;  // This and more round to infinity.
   for (const float value : values) {
     if (std::abs(value) < kBeyond) continue;
     return absl::InvalidArgumentError(
@@ -60,7 +60,7 @@ absl::Status CheckFitsType(const std::string& name,
 
 struct StoredTensor {
   const ExportTensor* planned = nullptr;
-  WeightType type = WeightType::kFp32;  // Unused for a tensor of integers.
+  WeightType type = WeightType::kFp32;  // Integers do not use it.
   std::string dtype;
 };
 
@@ -106,7 +106,7 @@ absl::Status WriteExportTensors(FileSystem* fs, const std::string& path,
                     begin, ",", end, "]}");
   }
   header += '}';
-  // Aligns the data for readers that map the file.
+  // The padding aligns the data for readers that map the file.
   while (header.size() % 8 != 0) header += ' ';
 
   std::string prefix;

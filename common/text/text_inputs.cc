@@ -73,7 +73,8 @@ void NoteSuspectNames(const std::vector<std::string>& named, InputNote note) {
 
 void NoteRepeatedFiles(FileSystem* fs, const std::vector<std::string>& files,
                        InputNote note) {
-  std::map<std::string, std::string> resolved;  // Each directory, only once.
+  // Each directory is resolved only once.
+  std::map<std::string, std::string> resolved;
   std::set<std::string> seen;
   for (const std::string& path : files) {
     const std::string target = fs->FollowLinks(path).value_or(path);

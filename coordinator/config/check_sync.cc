@@ -184,7 +184,8 @@ void ResolveFragments(const RunFile& file) {
       file.config.model.named_tensors || !sync.stagger
           ? FragmentPattern::kBalanced
           : RowOf(sync.preset).pattern;
-  const FragmentPattern inherited = fragments.pattern;  // InheritOrderOfParts.
+  // InheritOrderOfParts may have set the pattern.
+  const FragmentPattern inherited = fragments.pattern;
   fragments.pattern = !fragments.names.empty() ? FragmentPattern::kNames
                       : fragments.count == 1   ? FragmentPattern::kWhole
                       : published == FragmentPattern::kWhole

@@ -23,7 +23,7 @@ constexpr double kLargestOfferedNorm = 0x1p96;
 struct WholeUpdate {
   StoredUpdate update;
   std::vector<OfferedPart> parts = {};
-  size_t absent = 0;  // The parts that have not arrived.
+  size_t absent = 0;  // So many parts have not arrived.
   // The parts are offered or forecast, so the first one's arrival counts.
   bool announced = false;
   bool known = false;  // All parts have arrived, or are truly announced.

@@ -138,7 +138,7 @@ std::vector<SampledLine> SampleLines(SentenceSource& source,
   const auto cost = [](const SampledLine& line) {
     return std::max<uint64_t>(line.text.size(), 32);
   };
-  std::vector<SampledLine> kept;  // A heap, with the highest lot first.
+  std::vector<SampledLine> kept;  // This heap has the highest lot first.
   std::mt19937_64 random;
   uint64_t lowest_dropped = UINT64_MAX;
   uint64_t filled = 0;

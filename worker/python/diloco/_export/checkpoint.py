@@ -138,7 +138,7 @@ class Checkpoint:
                 self._packed.add(stem)
                 del stored[name], stored[f"{stem}_scales"]
                 continue
-            if name.endswith("_weight") and f"{name}_scale" in stored:  # Inkling's experts.
+            if name.endswith("_weight") and f"{name}_scale" in stored:  # Inkling has these.
                 self._packed.add(name)
                 for ending in _EXPERT_PARTS:
                     stored.pop(name + ending, None)

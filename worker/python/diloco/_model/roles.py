@@ -41,7 +41,7 @@ class _Layer:
 
 @dataclass(frozen=True)
 class _Parent:
-    """What the layers inside a module ask about it."""
+    """Holds what the layers inside a module ask about it."""
 
     layers: Counter[tuple[int, int]]  # These are the layers at any depth, by inputs and outputs.
     frozen: set[tuple[int, int]]  # These are the widths of the frozen ones.

@@ -66,8 +66,8 @@ class Slot(NamedTuple):
 
     @property
     def held(self) -> torch.Tensor:
-        # Looked up each time, because a forward pass may assign a new buffer. A module's getattr is
-        # far slower than its tables.
+        # The tensor is looked up each time, because a forward pass may assign a new buffer. A
+        # module's getattr is far slower than its tables.
         _, kind, owner, attribute = self
         own: Any = owner._buffers if kind == "buffer" else owner._parameters
         if attribute not in own:  # Pruning, for example, leaves a plain attribute.

@@ -29,7 +29,7 @@ Steps = tuple[Callable[[torch.Tensor], torch.Tensor], ...]
 class _Logits(torch.Tensor):
     """Stands for the head's output. Any operation that is not elementwise gets the real values."""
 
-    operands: tuple[torch.Tensor, torch.Tensor, torch.Tensor | None]  # Those of `linear`.
+    operands: tuple[torch.Tensor, torch.Tensor, torch.Tensor | None]  # `linear` takes these.
     steps: Steps
     whole: torch.Tensor | None
 

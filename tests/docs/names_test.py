@@ -7,6 +7,7 @@ from links_test import ROOT
 
 # Our own programs set these for their children.
 INTERNAL = {
+    "DILOCO_SFT_LAUNCHED",
     "DILOCO_BRIDGE_DEBUG",
     "DILOCO_CPU_SHARERS",
     "DILOCO_LAUNCHER_PID",

@@ -17,11 +17,15 @@ bool IsOverlapping(const LocalState& local, const ViewInput& view) {
   const uint64_t round = pending->window.round;
   return std::ranges::equal(
       local.fragments, view.fragments,
-      [round](const HeldFragment& part, const ViewInput::Fragment& seen) {
+      [&](const HeldFragment& part, const ViewInput::Fragment& seen) {
         const bool wanted = seen.lease.has_value() &&
                             seen.lease->round == round &&
                             !seen.lease->delivered;
-        if (!IsTaken(part)) return part.window.round == 0 && !wanted;
+        // A merged part holds only the overlap's steps, unlike one that never
+        // began this round.
+        if (!IsTaken(part))
+          return part.window.round == 0 && !wanted &&
+                 part.window.steps <= pending->ahead.steps;
         return part.window.round == round &&
                part.ahead.steps < part.window.overlap &&
                (part.state != SyncState::kDue || wanted);

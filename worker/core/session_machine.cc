@@ -139,6 +139,10 @@ Standing StandingOf(const LocalState& local, const ViewInput& view,
     }
     const auto due = static_cast<int64_t>(lease->due_step);
     const uint64_t pace = std::max<uint64_t>(1, lease->round_steps);
+    // The round's first part has closed, so the round waits for this one.
+    if (!IsTaken(held) && KeepsOverlap(local, rules) &&
+        !view.fragments[0].lease.has_value())
+      standing.waits_for = std::max(standing.waits_for, lease->due_step);
     if (IsTaken(held)) {
       const uint64_t since = RunSteps(view, held.ahead.steps);
       standing.step =
@@ -566,7 +570,7 @@ Action AfterWindowsEnd(const Action& merge, const LocalState& local,
                        const ViewInput& view, const SyncRules& rules,
                        RoundPhase phase) {
   const Window& window = local.fragments[merge.fragment].window;
-  if (window.overlap == 0) return merge;
+  if (!KeepsOverlap(local, rules)) return merge;
   const Action next = NextOfWindows(local, view, rules, phase);
   const HeldFragment& other = local.fragments[next.fragment];
   const bool ends = (next.kind == Kind::kDefer || next.kind == Kind::kSubmit) &&

@@ -24,7 +24,7 @@ TEST_CASE("a leaver merges no part while another awaits its receipt") {
         (second.delivered() ? Kind::kLeave : Kind::kCatchUp));
 }
 
-TEST_CASE("an overlap is over once one part of its result is merged") {
+TEST_CASE("an overlap continues after one part of its result is merged") {
   TwoFragments run;
   run.rules.whole_rounds = true;
   for (ViewInput::Fragment& seen : run.view.fragments) seen.lease->overlap = 2;
@@ -35,7 +35,8 @@ TEST_CASE("an overlap is over once one part of its result is merged") {
   }
   CHECK(run.Next().kind == Kind::kStep);
   FinishCatchUp(run.local, 0, 4, /*carry=*/false);
-  CHECK(run.Train(0).kind == Kind::kCatchUp);
+  CHECK(run.Train(1).kind == Kind::kStep);
+  CHECK(run.Train(1).kind == Kind::kCatchUp);
 }
 
 TEST_CASE("a leaver takes no step between the parts of its update") {

@@ -128,6 +128,13 @@ class Upgrade(unittest.TestCase):
         source = RUNS / "54112c7/fast_overlap"
         with open_run(source) as run:
             self.assertEqual(run.overlapped_steps(), [20, 20])
+        # Its release has a higher loss, because the parts of its later rounds took no turns.
+        self.resume_in_mid_sync(source, loss_ratio=0.9944)
+
+    def test_a_run_that_was_killed_between_two_parts(self):
+        source = RUNS / "052c266e/fast_turns"
+        with open_run(source) as run:
+            self.assertGreater(max(run.parts_awaiting_turns()), 0)
         self.resume_in_mid_sync(source)
 
     def test_a_run_that_samples_compressed_files(self):
@@ -175,9 +182,9 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.assertIn("up to 7 again gives the published digests", done.stdout)
 
-    def resume_in_mid_sync(self, source):
+    def resume_in_mid_sync(self, source, loss_ratio=1):
         """Both workers must count in all 16 fragments of all six rounds."""
-        rounds = self.resume(source)
+        rounds = self.resume(source, loss_ratio=loss_ratio)
         self.assertEqual([len(closed["members"]) for closed in rounds], 6 * 16 * [2])
 
     def resume_automatic_run(self, source, extra_tokens=0):
@@ -201,7 +208,7 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(digests, expected["stored_digests"])
             if fix_rounds:
                 run.fix_the_rounds()
-            if source.name in ("fast_overlap", "fast_sampled"):
+            if source.name in ("fast_overlap", "fast_sampled", "fast_turns"):
                 workers = self.start_workers_in_step(run)
             else:
                 workers = [run.start_worker(number) for number in range(run.count)]

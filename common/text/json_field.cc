@@ -147,14 +147,15 @@ class JsonFieldScanner {
     for (std::string key; String(&key) && Token(':'); key.clear()) {
       if (field.empty() || (key != field && key != outer)) {
         if (!Value(depth + 1)) return false;
-      } else if (std::exchange(is_found, true) || depth > kMaxDepth) {
-        return false;
-      } else if (key == field) {
-        text_.emplace(std::string()).reserve(rest_.size());
-        if (!String(&*text_)) return false;
-      } else if (!Token('{') ||
-                 !Members(field.substr(outer.size() + 1), depth + 1)) {
-        return false;
+      } else {
+        if (std::exchange(is_found, true) || depth > kMaxDepth) return false;
+        if (key == field) {
+          text_.emplace(std::string()).reserve(rest_.size());
+          if (!String(&*text_)) return false;
+        } else if (!Token('{') ||
+                   !Members(field.substr(outer.size() + 1), depth + 1)) {
+          return false;
+        }
       }
       if (!Token(',')) return Token('}');
     }

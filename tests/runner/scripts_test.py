@@ -34,6 +34,7 @@ HARMLESS = {
     "tests/CMakeLists.txt": {"docs*"},
     "tests/docs/CMakeLists.txt": {"docs*"},
     "tests/e2e/alerts_test.yml": {"docs*"},
+    "worker/python/diloco/_export/layout.py": {"docs/python.md"},
     "worker/python/diloco/sft/files.py": {"*.md"},
     "worker/python/diloco/sft/output.py": {"*.md"},
     "worker/python/diloco/sft/rows.py": {"*.md", "README.md"},

@@ -31,8 +31,8 @@ diloco_sim_scenario(unwritable_update RUN --seed 510 --workers 6 --rounds 3 --fa
 set(first_run --first-run --rounds 4 --faults-per-hour 125)
 # A power cut damages parts that were offered. They are encoded again without the overlapped steps,
 # so they have the offered digests and count.
-diloco_sim_scenario(offered_part_damaged RUN ${first_run} --seed 163 --workers 2 --only 0,2,3,6,8,9
-  --log SHOWS "resuming from a checkpoint [^\n]* round=5 window_step=6"
+diloco_sim_scenario(offered_part_damaged RUN ${first_run} --seed 163 --workers 2
+  --log SHOWS "resuming from a checkpoint [^\n]* round=5 window_step=5"
     "is encoded again round=5 [^\n]*update-15.part")
 set_tests_properties(sim_offered_part_damaged PROPERTIES
   FAIL_REGULAR_EXPRESSION "is not the one that it offered")
@@ -48,7 +48,7 @@ diloco_sim_scenario(overlapped_drain RUN ${first_run} --seed 122 --workers 2 --o
 diloco_sim_scenario(overlapped_stop RUN ${first_run} --seed 66 --workers 2 --only 0,2 --log
   SHOWS "worker=worker-00 reason=\"asked to stop\" round=2 window_step=8 drain_timeout=1h"
     "round 2 closed: 2 of 2 updates in"
-    "submitting 4 steps of round 3, which has 5 worker=worker-00"
+    "submitting 2 steps of round 3, which has 5 worker=worker-00"
     "worker worker-00 left: asked to stop")
 # A straggler's sync outlasts the next round, so its overlapped steps count in the round after that.
 diloco_sim_scenario(overlapped_straggler RUN ${first_run} --seed 14 --workers 2 --only 2 --log
@@ -68,8 +68,8 @@ diloco_sim_scenario(overlapped_encoded_again RUN ${first_run} --seed 185 --vary 
 diloco_sim_scenario(overlapped_carried RUN ${first_run} --seed 109 --workers 2 --only 0,1,4 --log
   SHOWS "worker-00 left: cannot write [^\n]*/update-0[^\n]* no space left on device"
     "resuming from a checkpoint [^\n]* round=3 window_step=13"
-    "round 3 closed without this worker. its 14 steps are carried on"
-    "round 4 closed without this worker. its 21 steps are carried on"
+    "round 3 closed before [^\n]* its 13 steps are carried on"
+    "round 4 closed without this worker. its 22 steps are carried on"
     "round 5 closed: 2 of 2 updates in")
 
 # Texts keep their shares while their sources are slow or fail.

@@ -24,7 +24,7 @@ struct TurnsRun : PartsRun {
     policy.step.momentum = 0.9;
   }
 
-  void Send(const std::string& name, const Update& update, uint32_t part) {
+  void SendPart(const std::string& name, const Update& update, uint32_t part) {
     UpdateVerifiedEvent event = Verified(name, Value(name, 0, part), part);
     event.value.digest = update[part].digest;
     event.value.steps = steps_sent;
@@ -42,7 +42,7 @@ struct TurnsRun : PartsRun {
         now = std::max(now, began + absl::Seconds(turns[f])) +
               absl::Seconds(seconds_a_part);
       }
-      for (const std::string& name : names) Send(name, Trained(name), f);
+      for (const std::string& name : names) SendPart(name, Trained(name), f);
     }
     for (const std::string& name : names) {
       Do(BeatEvent{.worker = name,
@@ -53,7 +53,7 @@ struct TurnsRun : PartsRun {
     FoldAll();
   }
   void SendFirstParts() {
-    for (const std::string& name : names) Send(name, Trained(name), 0);
+    for (const std::string& name : names) SendPart(name, Trained(name), 0);
   }
   Turns Shown(uint32_t LeaseView::*field) const {
     Turns shown;
@@ -143,7 +143,7 @@ TEST_CASE("parts that wait for the release do not miss the deadline") {
   TurnsRun run;
   run.seconds_a_part = 10;
   run.SyncInTurn();
-  run.Send("a", run.Trained("a"), 0);
+  run.SendPart("a", run.Trained("a"), 0);
   run.Pass(absl::Seconds(999), run.names);
   CHECK(run.Shown(&LeaseView::take_after) == Turns{0, 12, 24, 36});
   run.Pass(absl::Seconds(2), run.names);
@@ -155,8 +155,9 @@ TEST_CASE("an outlier or a copy in the first part is refused whole") {
   TurnsRun run(Names{"a", "b", "c", "d"});
   run.SyncInTurn();
   const bool copies = GENERATE(false, true);
-  for (const char* name : {"a", "b", "c"}) run.Send(name, run.Trained(name), 0);
-  run.Send("d", copies ? run.Trained("a") : run.Trained("d", 1000), 0);
+  for (const char* name : {"a", "b", "c"})
+    run.SendPart(name, run.Trained(name), 0);
+  run.SendPart("d", copies ? run.Trained("a") : run.Trained("d", 1000), 0);
   REQUIRE(run.state.released.has_value());
   CHECK(MemberNames(run.closed()) == Names{"a", "b", "c"});
   CHECK(run.View("d").leases.empty());
@@ -168,9 +169,9 @@ TEST_CASE("a later part is held to the forecast") {
   run.SyncInTurn();
   run.SendFirstParts();
   // The forecast of the whole update is 2, and 40 times that is allowed.
-  run.Send("a", run.Trained("a", 70), 1);
+  run.SendPart("a", run.Trained("a", 70), 1);
   CHECK(run.Count<UpdateRefused>() == 0);
-  run.Send("b", run.Trained("b", 90), 1);
+  run.SendPart("b", run.Trained("b", 90), 1);
   REQUIRE(run.Count<UpdateRefused>() > 0);
   CHECK_THAT(run.LastFact<UpdateRefused>()->reason,
              Catch::Contains("part 2 of 4 brings the update's norm"));
@@ -181,7 +182,7 @@ TEST_CASE("a later part is held to the forecast") {
 TEST_CASE("a first part without a forecast calls for the others at once") {
   TurnsRun run;
   run.SyncInTurn();
-  run.Send("a", run.Trained("a", 0), 0);
+  run.SendPart("a", run.Trained("a", 0), 0);
   CHECK(run.Shown(&LeaseView::take_after) == Turns(4, 0));
 }
 

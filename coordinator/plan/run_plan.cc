@@ -276,11 +276,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       static_cast<double>(together ? plan.bytes_down : largest_down) / room;
   const double exchanges =
       static_cast<double>(plan.rounds) * static_cast<double>(input.workers);
-  // Sites build a new built-in model from the seed.
-  const bool seeded =
-      config.StartsFromRandomWeights() && config.model.named_tensors == nullptr;
-  const double model_bytes =
-      seeded ? 0 : 4.0 * static_cast<double>(layout.elements);
+  const double model_bytes = 4.0 * static_cast<double>(layout.elements);
   plan.egress = exchanges * static_cast<double>(plan.bytes_down) +
                 input.workers * model_bytes;
   plan.first_download_seconds = model_bytes / RateOfOneWorker(config, input);

@@ -197,9 +197,9 @@ class BadState(bad_input.BadInput):
             with self.subTest(what), \
                     harness.Cluster(workers=1, change=change) as cluster:
                 cluster.start_coordinator()
-                # The first download is the first change: round 2 has begun.
+                # Of theta(0), then of the first change: round 2 has begun.
                 worker = cluster.start_worker(0, flags=harness.DEBUG)
-                cluster.wait(lambda: worker.log().count(" downloaded ") == 1,
+                cluster.wait(lambda: worker.log().count(" downloaded ") == 2,
                              "worker-0 holds version 1", pause=0.01)
                 update = cluster.path("scratch-0", "update-0.part")
                 first = os.stat(update).st_mtime_ns

@@ -21,7 +21,7 @@ from text_run import TextRun, check_first_epoch
 
 SECOND_UPLOAD = r"PUT .*/uploads/f00/r000002/worker-1"
 MID_SECOND_SYNC = r"PUT .*/uploads/f08/r000002/worker-1"
-SECOND_OUTER_STEP = r"PUT .*/versions/f00/v000002-.*/theta/00001"
+SECOND_OUTER_STEP = r"PUT .*/versions/f15/v000002-.*/theta/00001"
 JOURNAL_WRITE = r"PUT .*/journal/"
 DEPOSED = "another coordinator has taken over"
 # The embedding and the head have two slices each.

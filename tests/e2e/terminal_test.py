@@ -14,7 +14,7 @@ class Terminal(unittest.TestCase):
             rounds=1,
             change={
                 "model": {"hidden": 256, "ffn": 512},
-                "sync": {"up": "fp32", "down": "fp32", "interval": 1},
+                "sync": {"up": "fp32", "interval": 1},
                 "train": {"tokens": 2 * harness.BATCH_TOKENS},
             },
         ) as cluster:
@@ -27,7 +27,6 @@ class Terminal(unittest.TestCase):
                 ["script", "-qefc", command, "/dev/null"], "terminal", {"TERM": "xterm"}
             )
             cluster.wait_version(1)
-            cluster.wait(lambda: "\x1b[Kdownloading" in shown.log(), "the result is on its way")
             for verb in ("downloading", "uploading"):
                 self.assertRegex(
                     shown.log(), rf"\x1b\[K{verb} \d+% of 5.5 MB, [\d.]+ MB/s, \w+ left"

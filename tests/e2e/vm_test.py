@@ -81,8 +81,8 @@ class Plans(unittest.TestCase):
         self.assertRegex(slow, r"alone +one site would take 12h40m")
         self.assertRegex(slow, r"estimate, 8 sites .* [12]\.\d to [34]\.\d .*\n.*only \d\d rounds")
         self.assertNotIn("quality", self.plan(" ".join(re.findall(r"--\w+ \d+", slow)[:2])))
-        # The sites build this model from the seed.
-        self.assertEqual(self.plan("--link 100 --json")["first_download_seconds"], 0)
+        plan = self.plan("--link 100 --json")
+        self.assertAlmostEqual(plan["first_download_seconds"] / plan["parameters"], 32 / 100e6)
 
 
 class Runs(unittest.TestCase):

@@ -47,7 +47,7 @@ ARMS = {
         "Synchronous Muon", 1, 325, [synchronous("muon", 0.008), synchronous("muon", 0.008, 0.03)]
     ),
     "sync-adamw": Arm("Synchronous AdamW", 1, 325, [synchronous("adamw", 0.002)]),
-    DEFAULT: Arm("8 workers, the default", 8, None, [Trial(None, {})]),
+    DEFAULT: Arm("8 workers, untuned", 8, None, [Trial(None, {})]),
     # Updates alone are 500 times smaller from 67 steps on. Downloads of the model after a kill,
     # calls and heartbeats count too.
     EIGHT: Arm(

@@ -433,7 +433,7 @@ std::optional<Action> NextPull(const LocalState& local, const ViewInput& view) {
         seen.damaged ? Named(absl::StrCat("the copy of version ", seen.version,
                                           " is not the one published"),
                              i, fragments)
-                     : "loading the global model";
+                     : "downloading the global model";
     return action;
   }
   return std::nullopt;

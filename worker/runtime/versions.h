@@ -18,15 +18,10 @@ class Inbox {
   explicit Inbox(AgentSession& session) : s_(session) {}
 
   // Drops all downloads.
-  void Reset() {
-    copies_ = std::vector<Copy>(s_.layout.fragments.size());
-    from_seed_.reset();
-  }
+  void Reset() { copies_ = std::vector<Copy>(s_.layout.fragments.size()); }
 
-  // Replaces a fragment by its newest version. Version 0 is built from the seed
-  // if the run began there. If the result is not the published one, the
-  // fragment stays missing, and the next call downloads it.
-  absl::Status Pull(uint32_t fragment, const RunView& view);
+  // Replaces a fragment by its newest version.
+  absl::Status Pull(uint32_t fragment);
   // Downloads the files that lead to the newest version, unless a background
   // job has done so.
   absl::Status FetchChanges(uint32_t fragment);
@@ -85,11 +80,6 @@ class Inbox {
   // Computes the next version's digest in advance, to spare the training
   // thread. Any thread may call it.
   void HashAhead(uint32_t fragment, std::vector<Fetched>& files) const;
-  Values SeededValues(uint32_t fragment) const;
-  // Returns whether the fragment's newest version follows from the seed.
-  bool CanBuild(uint32_t fragment, const RunView& view);
-  // Returns whether the seed has led to the `published` digest.
-  absl::StatusOr<bool> Build(uint32_t fragment, const Digest& published);
   // Scales the time of the model's first download to that of a sync.
   void EstimateSync(uint32_t fragment, const Fetching& fetching);
   void NoteFetch(uint32_t fragment, const Fetching& fetching);
@@ -100,7 +90,6 @@ class Inbox {
   std::vector<Copy> copies_;  // One for each fragment.
   std::map<uint32_t, double> apply_seconds_;
   double expected_sync_ = 0;  // Seconds, estimated from the first download.
-  std::optional<bool> from_seed_;  // Whether the run began there, if known.
 };
 
 }  // namespace diloco

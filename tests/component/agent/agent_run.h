@@ -108,7 +108,6 @@ struct Fixture {
       }
       return absl::OkStatus();
     };
-    if (initial_theta) options.initial_theta = initial_theta;
     options.metrics = &metrics;
     options.clock = clock;
     options.eval_shard = eval_shard;
@@ -234,8 +233,7 @@ struct Fixture {
   Layout layout;
   Policy policy;
   Clock* clock = Clock::Real();  // The coordinator's.
-  decltype(CoordinatorOptions::initial_theta) initial_theta;  // Optional.
-  std::string eval_shard;  // Empty: no evaluations.
+  std::string eval_shard;        // Empty: no evaluations.
   MetricsRegistry metrics;
   CoordinatorSlot slot;
 };

@@ -1,7 +1,6 @@
 // Evaluations of theta by the workers, and how their results arrive.
 
 #include "absl/cleanup/cleanup.h"
-#include "common/model/initialiser.h"
 #include "tests/component/agent/agent_run.h"
 
 namespace diloco {
@@ -22,31 +21,6 @@ double RunAndEvaluate(Fixture& fixture, Worker& a, Worker& b) {
   REQUIRE(status.eval.has_value());
   REQUIRE(status.eval->version == 6);
   return status.eval->loss;
-}
-
-TEST_CASE("a worker downloads version 0 only if the seed does not give it") {
-  const auto bytes_received = [](uint64_t seed) {
-    Fixture fixture(1);
-    fixture.settings.model.vocab = 50000;
-    fixture.layout = *BuildLayout(ModelTensors(fixture.settings.model), 1);
-    fixture.settings.layout_digest = fixture.layout.ComputeDigest();
-    fixture.initial_theta = [&](int64_t first, absl::Span<float> values) {
-      return InitialiseRange(fixture.settings.model, fixture.layout, seed,
-                             first, values);
-    };
-    Worker worker(fixture, 0);
-    uint64_t received = 0;
-    worker.options.after_apply = [&](uint64_t version, Trainer&) {
-      if (version == 1) received = worker.port.traffic().received;
-    };
-    fixture.StartCoordinator();
-    worker.Start();
-    worker.Join();
-    REQUIRE(worker.status.ok());
-    return received;
-  };
-  // The run's seed is 1, and the model has at least 1.6 MB.
-  CHECK(bytes_received(1) + 1000000 < bytes_received(2));
 }
 
 TEST_CASE("each worker downloads only its slice of the validation shard") {

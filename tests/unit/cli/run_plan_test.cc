@@ -350,7 +350,8 @@ TEST_CASE("plan: a store is suggested if the port limits a local run") {
         Approx(static_cast<double>(plan.rounds) * plan.sync_seconds));
   CHECK(plan.disk.full == 0);
   CHECK(plan.store.egress_bytes * static_cast<double>(plan.rounds) ==
-        Approx(plan.egress).epsilon(1e-3));
+        Approx(plan.egress - 4.0 * input.workers * plan.parameters)
+            .epsilon(1e-3));
   CHECK(AdviceFor(config, input)->front().reason.find("through the store") !=
         std::string::npos);
 }

@@ -66,7 +66,7 @@ class StoredRun(harness.Cluster):
         """Replaces the settings that follow the machine's speed, so that the loss repeats."""
         # Whether parts take turns depends on the rounds before. The cosine screen, which needs
         # four sites to reject anything, has them taken at once.
-        done = self.ctl("set", "screen.cosine", "--", "-0.9")
+        done = self.ctl("set", "screen.cosine", "0")
         assert done.returncode == 0, done.stderr
         for key, value in (("steps", "equal"), ("interval", "25"), ("overlap", "25%")):
             done = self.ctl("set", f"sync.{key}", value)

@@ -114,7 +114,7 @@ diloco_sim_scenario(operations_lost_join
     "worker worker-00 joined")
 # A paused leader wakes after a rollback, and sends a worker of the new lineage on.
 diloco_sim_scenario(operations_woken_leader RUN --store --seed 136 --workers 4 --rounds 5
-    --fragments 2 --operations 12 --faults-per-hour 220 --only 11,12 --log
+    --fragments 2 --operations 12 --faults-per-hour 220 --only 3,11,12 --log
   SHOWS "the run was rolled back"
     "upload of [^\n]* a newer coordinator has taken over"
     "cannot continue[^\n]*another coordinator has taken over")

@@ -276,7 +276,14 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       static_cast<double>(together ? plan.bytes_down : largest_down) / room;
   const double exchanges =
       static_cast<double>(plan.rounds) * static_cast<double>(input.workers);
-  const double model_bytes = 4.0 * static_cast<double>(layout.elements);
+  // Sites build the later fragments of a new built-in model from the seed.
+  const bool seeded =
+      config.StartsFromRandomWeights() && config.model.named_tensors == nullptr;
+  double model_bytes = 0;
+  for (const FragmentPlan& fragment : plan.fragments) {
+    if (seeded && model_bytes >= static_cast<double>(plan.bytes_down)) break;
+    model_bytes += 4.0 * static_cast<double>(fragment.elements);
+  }
   plan.egress = exchanges * static_cast<double>(plan.bytes_down) +
                 input.workers * model_bytes;
   plan.first_download_seconds = model_bytes / RateOfOneWorker(config, input);

@@ -19,7 +19,7 @@ TWENTY_ROUNDS = "12800 --seq-len 32 --batch-tokens 64"
 # Whether these lines appear depends on the machine or its speed.
 INCIDENTAL = re.compile(
     r"the coordinator says|settings changed by|applied changed settings|inner step (?!1 )"
-    r"|downloading the global model|micro-batches|^  time |health=|healthy again|BBR|for data"
+    r"|loading the global model|micro-batches|^  time |health=|healthy again|BBR|for data"
     r"|validation round=.* version=.* loss=.*run=|the probe of|^  limit "
 )
 PRIVATE_WORDS = re.compile(r"\b(epoch|slice|windows?|leased|fold\w*|theta|fragment|beat|spool)\b")

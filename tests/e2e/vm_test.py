@@ -82,7 +82,9 @@ class Plans(unittest.TestCase):
         self.assertRegex(slow, r"estimate, 8 sites .* [12]\.\d to [34]\.\d .*\n.*only \d\d rounds")
         self.assertNotIn("quality", self.plan(" ".join(re.findall(r"--\w+ \d+", slow)[:2])))
         plan = self.plan("--link 100 --json")
-        self.assertAlmostEqual(plan["first_download_seconds"] / plan["parameters"], 32 / 100e6)
+        # The sites download three of the 16 parts, and build the others from the seed.
+        whole = plan["parameters"] * 32 / 100e6
+        self.assertAlmostEqual(plan["first_download_seconds"] / whole, 3 / 16, delta=0.01)
 
 
 class Runs(unittest.TestCase):

@@ -66,8 +66,10 @@ def run_file(toy: Toy, corpus: Path, work: Path) -> Json:
         "tokens": "all",
         "every": "100000 rounds",
     }
-    # One fragment simulates faster, but its download cannot begin during its upload.
-    common = {"run": {"seed": toy.seed}, "sync": {"fragments": 1}}
+    common: Json = {"run": {"seed": toy.seed}}
+    # One fragment simulates faster, and parts matter only on a link that takes time.
+    if toy.mbit is None:
+        common["sync"] = {"fragments": 1}
     return dict(daemons.merged(daemons.merged(run, common), toy.change))
 
 

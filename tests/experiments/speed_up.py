@@ -25,7 +25,7 @@ TOKENS_A_PARAMETER = 6
 SECONDS = TOKENS_A_PARAMETER * scaled.SECONDS_A_TOKEN_A_PARAMETER
 SEQUENCE = 128
 SEEDS = (2, 3, 4)  # Settings are chosen with seed 1, on another text.
-SITES, LINKS = (2, 4, 8), (100, 500)
+SITES, LINKS = (2, 4, 8), (25, 100, 500)
 # The lone site's runs, as multiples of SECONDS.
 LENGTHS = {SMALL: (0.125, 0.25, 0.5, 1, 2, 4), LARGER: (1.25, 3)}
 INT4_BYTES = 0.53
@@ -128,7 +128,7 @@ class Study:
         step = scaled.seconds_to_train(batch, SMALL)
 
         def trial(interval: int, momentum: int, rate: int) -> Toy:
-            steps = round((40 if mbit == 100 else 20) * 2**interval)
+            steps = round({25: 80, 100: 40, 500: 20}[mbit] * 2**interval)
             tokens = int(SECONDS / (steps * step + ring)) * steps * batch * sites
             sync = {"preset": "diloco", "transfer": "plain", "interval": steps, "overlap": 0}
             outer = {"lr": 0.7, "momentum": round(max(0, 1 - 0.4 * 0.5**momentum), 3)}
@@ -143,7 +143,7 @@ class Study:
 
         return self._tuned(trial, 3, charge)
 
-    def ours(self, sites: int, mbit: int, bits: int = 4, parameters: int = SMALL) -> Outcome:
+    def ours(self, sites: int, mbit: int | None, bits: int = 4, parameters: int = SMALL) -> Outcome:
         tokens = sites * TOKENS_A_PARAMETER * parameters
         runs = self._seeds(Toy(parameters, tokens, sites, mbit, {"bits": bits}))
         seconds = statistics.mean(run["seconds"] for run in runs)
@@ -199,6 +199,7 @@ class Study:
         if parameters == SMALL:
             cells = [(sites, mbit) for mbit in LINKS for sites in SITES]
             rows += [row(name, *at, arm(*at)) for name, arm in self.arms().items() for at in cells]
+            rows.append(row(next(iter(self.arms())), 8, "Unlimited", self.ours(8, None)))
         else:
             name = next(iter(self.arms()))
             rows += [row(name, n, 100, self.ours(n, 100, 4, parameters)) for n in (2, 8)]

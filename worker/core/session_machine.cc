@@ -433,7 +433,7 @@ std::optional<Action> NextPull(const LocalState& local, const ViewInput& view) {
         seen.damaged ? Named(absl::StrCat("the copy of version ", seen.version,
                                           " is not the one published"),
                              i, fragments)
-                     : "downloading the global model";
+                     : "loading the global model";
     return action;
   }
   return std::nullopt;

@@ -175,7 +175,7 @@ absl::Status Agent::Pull(const Action& action, const RunView& view) {
   if (s_.local.fragments[action.fragment].version.has_value())
     Alarm(action.fragment, action.version, action.reason);
   s_.Report("downloading");
-  RETURN_IF_ERROR(inbox_.Pull(action.fragment));
+  RETURN_IF_ERROR(inbox_.Pull(action.fragment, view));
   // At the start of a run no optimiser is warm, so none needs a ramp.
   if (action.version == 0 && !BeganWithTokens(view)) steps_.set_ramp_left(0);
   return absl::OkStatus();

@@ -9,6 +9,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/spare_file.h"
+#include "common/model/initialiser.h"
 
 namespace diloco {
 namespace {
@@ -168,6 +169,17 @@ void Inbox::EstimateSync(uint32_t fragment, const Fetching& fetching) {
                                    static_cast<double>(fetched));
 }
 
+void Inbox::ReportExpectedSync() {
+  const auto all = static_cast<double>(s_.layout.elements);
+  const double downloaded =
+      all - static_cast<double>(std::exchange(built_elements_, 0));
+  const double seconds = std::exchange(expected_sync_, 0);
+  // A fragment that was built again after damage has timed nothing.
+  if (s_.progress.sync_round > 0 || seconds == 0 || downloaded <= 0) return;
+  s_.progress.sync_seconds =
+      s_.Pipelined() ? seconds * all / downloaded : seconds;
+}
+
 void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
   const double taken = absl::ToDoubleSeconds(fetching.taken);
   const HeldFragment& held = s_.local.fragments[fragment];
@@ -193,16 +205,77 @@ void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
       0.0, taken / static_cast<double>(fetching.files->size()) - hidden);
 }
 
-absl::Status Inbox::Pull(uint32_t fragment) {
-  RETURN_IF_ERROR(FetchChanges(fragment));
-  RETURN_IF_ERROR(ApplyChanges(fragment, /*carry=*/false));
+Values Inbox::SeededValues(uint32_t fragment) const {
+  const FragmentSpec spec = s_.layout.fragments[fragment];
+  return Values(spec.elements, [this, spec](int64_t at, absl::Span<float> out) {
+    const RunSettings& settings = s_.joined.settings;
+    return InitialiseRange(settings.model, s_.layout, settings.seed,
+                           spec.first + at, out);
+  });
+}
+
+bool Inbox::CanBuild(uint32_t fragment, const RunView& view) {
+  const RunSettings& settings = s_.joined.settings;
+  if (settings.model.named_tensors != nullptr ||
+      view.fragments.size() != copies_.size() ||
+      view.fragments[fragment].version != 0)
+    return false;
+  // The first fragments are downloaded anyway, because the first rounds are
+  // planned from the time that the bytes of one sync take.
+  if (s_.layout.fragments[fragment].first * sizeof(float) <
+      PartFileBytes(settings.codec_down, s_.layout.elements))
+    return false;
+  if (from_seed_.has_value()) return *from_seed_;
+  // The smallest fragment is the cheapest way to recognise a pretrained model.
+  const FragmentView& trial = *std::ranges::min_element(
+      view.fragments, {}, [this](const FragmentView& seen) {
+        return std::pair(seen.version,
+                         s_.layout.fragments[seen.fragment].elements);
+      });
+  BlockDigester digester;
+  const auto hash = [&digester](int64_t, absl::Span<const float> piece) {
+    digester.Update(
+        absl::string_view(reinterpret_cast<const char*>(piece.data()),
+                          piece.size() * sizeof(float)));
+    return absl::OkStatus();
+  };
+  from_seed_ = SeededValues(trial.fragment).ForEachPiece(hash).ok() &&
+               digester.Finish() == trial.digest;
+  return *from_seed_;
+}
+
+absl::StatusOr<bool> Inbox::Build(uint32_t fragment, const Digest& published) {
+  CatchUpPlan plan = PlanCatchUp(s_.local.fragments[fragment], /*newest=*/0,
+                                 /*carry=*/false, s_.Rules());
+  RoundMachine merged = s_.machine;
+  const MergeEffect effect = merged.Merged(fragment, 0, plan, s_.Rules());
+  RETURN_IF_ERROR(s_.trainer->Adopt(fragment, SeededValues(fragment),
+                                    TrainerMode(effect.mode), effect.mix));
+  if (s_.trainer->AnchorDigest(fragment) != published) return false;
+  s_.digests[fragment] = published;
+  s_.machine = merged;
+  s_.CountDiscarded(effect.discarded_steps);
+  return true;
+}
+
+absl::Status Inbox::Pull(uint32_t fragment, const RunView& view) {
+  if (!busy(fragment) && !copies_[fragment].fetched.has_value() &&
+      CanBuild(fragment, view)) {
+    ASSIGN_OR_RETURN(const bool built,
+                     Build(fragment, view.fragments[fragment].digest));
+    from_seed_ = built;
+    if (!built) return absl::OkStatus();
+    built_elements_ += s_.layout.fragments[fragment].elements;
+  } else {
+    RETURN_IF_ERROR(FetchChanges(fragment));
+    RETURN_IF_ERROR(ApplyChanges(fragment, /*carry=*/false));
+  }
   const std::optional<uint64_t>& held = s_.local.fragments[fragment].version;
   if (!held.has_value()) {
     return absl::UnavailableError(
         "the coordinator listed no files for this version");
   }
-  if (s_.HoldsAll() && s_.progress.sync_round == 0)
-    s_.progress.sync_seconds = std::exchange(expected_sync_, 0);
+  if (s_.HoldsAll()) ReportExpectedSync();
   if (!s_.Reports(fragment)) return absl::OkStatus();
   DILOCO_LOG(INFO) << "has the global model version="
                    << (s_.joined.settings.whole_rounds ? ThetaVersion(s_.local)
@@ -288,7 +361,7 @@ void Inbox::StartJobs(const RunView& view) {
     const HeldFragment& held = s_.local.fragments[seen.fragment];
     const bool wanted =
         !held.version.has_value()
-            ? s_.Pipelined()
+            ? s_.Pipelined() && !CanBuild(seen.fragment, view)
             : seen.version > *held.version &&
                   !AwaitsResult(held, seen.version) &&
                   (held.delivered() || (also_missed && held.outrun < attempts));

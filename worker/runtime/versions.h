@@ -18,10 +18,16 @@ class Inbox {
   explicit Inbox(AgentSession& session) : s_(session) {}
 
   // Drops all downloads.
-  void Reset() { copies_ = std::vector<Copy>(s_.layout.fragments.size()); }
+  void Reset() {
+    copies_ = std::vector<Copy>(s_.layout.fragments.size());
+    from_seed_.reset();
+    built_elements_ = 0;
+  }
 
-  // Replaces a fragment by its newest version.
-  absl::Status Pull(uint32_t fragment);
+  // Replaces a fragment by its newest version. Most of version 0 is built from
+  // the seed if the run began there. If the result is not the published one,
+  // the fragment stays missing, and the next call downloads it.
+  absl::Status Pull(uint32_t fragment, const RunView& view);
   // Downloads the files that lead to the newest version, unless a background
   // job has done so.
   absl::Status FetchChanges(uint32_t fragment);
@@ -80,8 +86,15 @@ class Inbox {
   // Computes the next version's digest in advance, to spare the training
   // thread. Any thread may call it.
   void HashAhead(uint32_t fragment, std::vector<Fetched>& files) const;
+  Values SeededValues(uint32_t fragment) const;
+  // Returns whether the fragment's newest version follows from the seed.
+  bool CanBuild(uint32_t fragment, const RunView& view);
+  // Returns whether the seed has led to the `published` digest.
+  absl::StatusOr<bool> Build(uint32_t fragment, const Digest& published);
   // Scales the time of the model's first download to that of a sync.
   void EstimateSync(uint32_t fragment, const Fetching& fetching);
+  // Reports that estimate, once the worker holds the whole model.
+  void ReportExpectedSync();
   void NoteFetch(uint32_t fragment, const Fetching& fetching);
   absl::Status ApplyFile(uint32_t fragment, const Fetched& fetched,
                          const MergeEffect& effect);
@@ -90,6 +103,8 @@ class Inbox {
   std::vector<Copy> copies_;  // One for each fragment.
   std::map<uint32_t, double> apply_seconds_;
   double expected_sync_ = 0;  // Seconds, estimated from the first download.
+  std::optional<bool> from_seed_;  // Whether the run began there, if known.
+  int64_t built_elements_ = 0;     // These were not part of that download.
 };
 
 }  // namespace diloco

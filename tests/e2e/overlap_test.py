@@ -39,6 +39,14 @@ class Auto(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertEqual(report(cluster, "again")["digests"], report(cluster, "out")["digests"])
 
+    def test_a_site_downloads_only_a_sync_of_a_new_model(self):
+        with cluster_with() as cluster:
+            done = simulate(cluster, "out", "--log-level=debug", SLOW_LINK)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            start = done.stderr.partition("has the global model")[0]
+            # Each of the two sites would download all 15 parts.
+            self.assertIn(start.count(" downloaded "), range(1, 15))
+
     def test_waiting_for_a_slower_site_is_no_reason_to_overlap(self):
         with cluster_with() as cluster:
             self.assertEqual(self.overlaps(cluster, "--speeds=1,0.5"), ROUNDS * [0])

@@ -258,30 +258,38 @@ absl::StatusOr<bool> Inbox::Build(uint32_t fragment, const Digest& published) {
   return true;
 }
 
+absl::Status Inbox::BuildMissing(const RunView& view) {
+  for (uint32_t i = 0; i < copies_.size(); ++i) {
+    if (s_.local.fragments[i].version.has_value() || busy(i) ||
+        copies_[i].fetched.has_value() || !CanBuild(i, view))
+      continue;
+    ASSIGN_OR_RETURN(from_seed_, Build(i, view.fragments[i].digest));
+    if (from_seed_ == true) built_elements_ += s_.layout.fragments[i].elements;
+  }
+  return absl::OkStatus();
+}
+
 absl::Status Inbox::Pull(uint32_t fragment, const RunView& view) {
-  if (!busy(fragment) && !copies_[fragment].fetched.has_value() &&
-      CanBuild(fragment, view)) {
-    ASSIGN_OR_RETURN(const bool built,
-                     Build(fragment, view.fragments[fragment].digest));
-    from_seed_ = built;
-    if (!built) return absl::OkStatus();
-    built_elements_ += s_.layout.fragments[fragment].elements;
-  } else {
+  // The run may leave version 0 while a download is under way.
+  RETURN_IF_ERROR(BuildMissing(view));
+  const std::optional<uint64_t>& held = s_.local.fragments[fragment].version;
+  if (!held.has_value()) {
     RETURN_IF_ERROR(FetchChanges(fragment));
     RETURN_IF_ERROR(ApplyChanges(fragment, /*carry=*/false));
   }
-  const std::optional<uint64_t>& held = s_.local.fragments[fragment].version;
   if (!held.has_value()) {
     return absl::UnavailableError(
         "the coordinator listed no files for this version");
   }
   if (s_.HoldsAll()) ReportExpectedSync();
-  if (!s_.Reports(fragment)) return absl::OkStatus();
+  const bool whole = s_.joined.settings.whole_rounds;
+  if (whole && !s_.HoldsAll()) return absl::OkStatus();
+  // In a whole round, the last fragment stands for all.
+  const size_t shown = whole ? copies_.size() - 1 : fragment;
   DILOCO_LOG(INFO) << "has the global model version="
-                   << (s_.joined.settings.whole_rounds ? ThetaVersion(s_.local)
-                                                       : *held)
-                   << " digest=" << s_.digests[fragment]->Short() << kLogDetails
-                   << "fragment=" << fragment;
+                   << (whole ? ThetaVersion(s_.local) : *held)
+                   << " digest=" << s_.digests[shown]->Short() << kLogDetails
+                   << "fragment=" << shown;
   return absl::OkStatus();
 }
 

@@ -24,9 +24,8 @@ class Inbox {
     built_elements_ = 0;
   }
 
-  // Replaces a fragment by its newest version. Most of version 0 is built from
-  // the seed if the run began there. If the result is not the published one,
-  // the fragment stays missing, and the next call downloads it.
+  // Replaces a missing fragment by its newest version. It first builds all the
+  // missing fragments that follow from the seed.
   absl::Status Pull(uint32_t fragment, const RunView& view);
   // Downloads the files that lead to the newest version, unless a background
   // job has done so.
@@ -91,6 +90,7 @@ class Inbox {
   bool CanBuild(uint32_t fragment, const RunView& view);
   // Returns whether the seed has led to the `published` digest.
   absl::StatusOr<bool> Build(uint32_t fragment, const Digest& published);
+  absl::Status BuildMissing(const RunView& view);
   // Scales the time of the model's first download to that of a sync.
   void EstimateSync(uint32_t fragment, const Fetching& fetching);
   // Reports that estimate, once the worker holds the whole model.

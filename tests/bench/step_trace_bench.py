@@ -7,11 +7,14 @@ Each argument is a shape of step_models.py, with any of these changes:
 
     compiled      keep only what the compiler's partitioner keeps for the backward pass
     titan         torchtitan's model, FSDP2 and chunked loss; needs .deps/torchtitan on PYTHONPATH
-    remat, full   torchtitan's default or full recomputation
+    remat         torchtitan's default, which recomputes mainly element-wise operators
+    full          recompute every block, instead of the trainer's choice or torchtitan's none
     mb=N          N sequences in a pass, instead of the trainer's choice or torchtitan's 1
 
 The pass is a later one of its step, so the gradients and AdamW's moments exist. The time adds up
 each operator's FLOPs or bytes at assumed rates of an H100, and omits the optimiser and all stalls.
+MFU has two counts of attention: the causal half, as in torchtitan 0.5 and in the trainer's reports,
+and the whole square, as in the PaLM paper.
 """
 
 import dataclasses
@@ -128,6 +131,7 @@ class Subject:
 
 def ours(shape: dict[str, Any], changes: list[str], sequences: int) -> Subject:
     description, own = step_models.describe(shape), step_models.machine(sequences)
+    own = dataclasses.replace(own, recompute="full" in changes)
     ranks: Any = types.SimpleNamespace(size=RANKS, rank=0, collect=lambda x: [x] * RANKS, any=bool)
     backend = "aot_eager_decomp_partition" if "compiled" in changes else None
     model = site.build_model(description, None)
@@ -248,7 +252,10 @@ def trace(argument: str) -> None:
         rate = tokens / max(linked, sums["seconds"])
         report += f"; {rate:.0f} tokens/s"
         if subject.token_flops:
-            report += f", MFU {rate * subject.token_flops / PEAK:.1%}"
+            width = shape["num_attention_heads"] * shape["head_dim"]
+            masked = 6 * shape["num_hidden_layers"] * width * (LENGTH - 1)
+            report += f", MFU {rate * subject.token_flops / PEAK:.1%} causal"
+            report += f" or {rate * (subject.token_flops + masked) / PEAK:.1%} square"
     print(report, flush=True)
 
 

@@ -1,7 +1,7 @@
 """Estimates a rank's memory, for the choice of its placement and of its micro-batch.
 
 `dilococtl plan` has the same formulas in common/model/training_cost.cc, and
-tests/bench/step_bench.py compares them with a trace.
+tests/bench/step_trace_bench.py compares them with a trace.
 """
 
 from typing import Any

@@ -1,10 +1,16 @@
 """The trainer transformers with its model on the GPUs."""
 
+import json
 import re
+import sys
+import tempfile
+from pathlib import Path
 
 from support import Case, harness
 from transformers_run import SHAPES, TransformersRun
 
+STEPS = str(Path(__file__).with_name("transformers_steps.py"))
+NCCL_FLOAT32, NCCL_BFLOAT16 = "7", "9"
 # 38 M parameters, whose state takes 0.7 GB.
 WIDE = SHAPES["gemma3"] | {"hidden_size": 1024, "intermediate_size": 6144}
 
@@ -45,6 +51,22 @@ class Transformers(Case):
                 self.assertEqual(re.findall(r"as 2 (\w+)", log), [mode])
                 for calls in self.check_ranks(machine, 2):
                     self.assertTrue(calls.of("collective", collective))
+
+    @harness.long
+    def test_the_shape_of_llama_8b_fits_eight_gpus_as_estimated(self) -> None:
+        machine = self.machine(count=8, gb=80)
+        home = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        done = harness.run([sys.executable, STEPS, home], 1200, env=machine.env)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        for rank, calls in enumerate(self.check_ranks(machine, 8)):
+            report = json.loads((home / f"rank-{rank}.json").read_text())
+            self.assertEqual(report["set_up"], "8 shards, micro_batch 2")
+            self.assertAlmostEqual(report["estimate"] / report["peak"], 1, delta=0.15)
+            self.check_products(calls)
+            self.assertTrue(calls.of("kernel", "flash_fwd"))
+            self.assertTrue(calls.of("kernel", "FusedAdam"))
+            for name, kind in (("AllGather", NCCL_BFLOAT16), ("ReduceScatter", NCCL_FLOAT32)):
+                self.assertEqual({call["type"] for call in calls.of("collective", name)}, {kind})
 
 
 if __name__ == "__main__":

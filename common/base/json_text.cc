@@ -81,6 +81,7 @@ std::string MaskNonFinite(absl::string_view text) {
       if (text[i] == '\\') ++i;
       continue;
     }
+    if (text[i] != 'N' && text[i] != 'I' && text[i] != '-') continue;
     for (const absl::string_view word : {"NaN", "Infinity", "-Infinity"}) {
       if (!absl::StartsWith(text.substr(i), word)) continue;
       masked.replace(i, word.size(), word.size(), ' ');

@@ -4,6 +4,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/corpus/named_files.h"
+#include "common/corpus/text_memo.h"
 #include "common/data/fingerprint.h"
 #include "common/model/tokenizer_files.h"
 
@@ -49,10 +50,21 @@ uint64_t FingerprintOf(const TokenizerFiles& files) {
 
 absl::StatusOr<std::shared_ptr<const Tokenizer>> OpenTokenizerFiles(
     const TokenizerFiles& files, bool special_tokens) {
+  TextMemo* const memo = TextMemo::current;
+  if (memo != nullptr) {
+    for (const TextMemo::OpenedTokenizer& known : memo->tokenizers) {
+      if (known.special_tokens == special_tokens && known.files == files)
+        return known.tokenizer;
+    }
+  }
   NamedFiles fs;
   for (const auto& [name, content] : files) fs.AddContent("./" + name, content);
-  return OpenTokenizer(&fs, MainFile(files),
-                       {.special_tokens = special_tokens});
+  ASSIGN_OR_RETURN(
+      std::shared_ptr<const Tokenizer> tokenizer,
+      OpenTokenizer(&fs, MainFile(files), {.special_tokens = special_tokens}));
+  if (memo != nullptr)
+    memo->tokenizers.push_back({files, special_tokens, tokenizer});
+  return tokenizer;
 }
 
 TextOptions TextOptionsOf(const TextSpec& spec) {

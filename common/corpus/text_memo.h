@@ -1,12 +1,15 @@
 // Lets a command that checks several drafts of one run file, as `config init`
-// does, go through the files of each text only once.
+// does, go through the files of each text only once, and parse its tokenizer
+// once.
 #ifndef COMMON_CORPUS_TEXT_MEMO_H_
 #define COMMON_CORPUS_TEXT_MEMO_H_
 
+#include <memory>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "common/corpus/run_tokenizer.h"
 #include "common/corpus/source_files.h"
 
 namespace diloco {
@@ -25,9 +28,16 @@ struct TextMemo {
   TextMemo& operator=(const TextMemo&) = delete;
   ~TextMemo() { current = outer; }
 
+  struct OpenedTokenizer {
+    TokenizerFiles files;
+    bool special_tokens = false;
+    std::shared_ptr<const Tokenizer> tokenizer;
+  };
+
   static inline thread_local TextMemo* current = nullptr;
   TextMemo* const outer;
   std::vector<Listing> listings;
+  std::vector<OpenedTokenizer> tokenizers;
   std::vector<TextSpec> decodable;  // These have passed CheckEncodingOfSource.
 };
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <climits>
 
+#include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
@@ -21,6 +22,10 @@ bool MatchesPattern(std::string_view pattern, std::string_view name) {
       (differ(pattern.front(), name.front()) ||
        differ(pattern.back(), name.back())))
     return false;
+  // Most of the others are an extension.
+  if (pattern.starts_with("*.") &&
+      std::ranges::all_of(pattern.substr(2), absl::ascii_isalnum))
+    return !name.starts_with('.') && name.ends_with(pattern.substr(1));
   return fnmatch(std::string(pattern).c_str(), std::string(name).c_str(),
                  FNM_PERIOD) == 0;
 }

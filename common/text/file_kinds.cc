@@ -36,13 +36,14 @@ std::string PlainNameOf(const std::string& path) {
 
 FileKind KindOfFile(const std::string& path) {
   const std::string name = PlainNameOf(path);
+  // The largest folders have plain text.
+  if (NameMatchesAny(name, {"*.txt"})) return FileKind::kText;
   if (NameMatchesAny(name, {"*.parquet"})) return FileKind::kParquet;
   if (NameMatchesAny(name, {"*.arrow", "*.feather"})) return FileKind::kArrow;
   if (NameMatchesAny(name, {"*.json", "*.jsonl", "*.ndjson"})) {
     return FileKind::kJson;
   }
   if (NameMatchesAny(name, {"*.csv", "*.tsv"})) return FileKind::kCsv;
-  if (NameMatchesAny(name, {"*.txt"})) return FileKind::kText;
   if (NameMatchesAny(name, {"*.tar", "*.tgz", "*.zip", "*.h5", "*.hdf5"})) {
     return FileKind::kArchive;
   }

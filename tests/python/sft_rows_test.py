@@ -18,7 +18,7 @@ import torch
 from support import Run, harness
 
 from diloco.sft import __main__ as sft
-from diloco.sft import check
+from diloco.sft import check, labels
 from diloco.sft.cache import close_downloads
 from diloco.sft.files import Decoder
 from diloco.sft.plan import PLAN_FORMAT
@@ -141,6 +141,33 @@ class Rows(Case):
         with mock.patch.object(tokenizer, "apply_chat_template", wraps=render) as rendered:
             self.assertEqual(list(check._omissions(row, 1, tokenizer)), [])
         rendered.assert_called_once()
+
+    def test_the_labels_equal_those_of_trl_without_its_loop_over_each_row(self) -> None:
+        chats = [chat("q" * n, "a", "r", "b" * n) for n in range(1, 6)]
+        pairs = [{"prompt": c["messages"][:3], "completion": c["messages"][3:]} for c in chats]
+        tokens = [{"input_ids": [5, 6, 7], "assistant_masks": [0, 1, 1]}] * 3
+        short_mask = {"input_ids": [5, 6, 7], "assistant_masks": [0, 1]}
+        self.enterContext(mock.patch("diloco.sft.labels._BATCH_ROWS", 2))
+        for rows, flags in (
+            (chats, ""),
+            (chats, "--assistant_only_loss false --dataset_part 1/2"),
+            (pairs, "--assistant_only_loss true"),
+            ([*tokens, short_mask], ""),
+        ):
+            write_rows("rows.jsonl", rows)
+            flags += " --dataset_name rows.jsonl"
+            with mock.patch.object(check, "fast_labels", contextlib.nullcontext):
+                wanted = self.prepared(flags).train_dataset
+            with mock.patch.object(labels, "_labels", wraps=labels._labels) as built:
+                found = self.prepared(flags).train_dataset
+            built.assert_called()
+            self.assertEqual((found.features, [*found]), (wanted.features, [*wanted]))
+        batch = sft.datasets.Dataset.from_list(tokens).data.table
+        build = mock.Mock(return_value={"labels": [-100, 6, 7]})
+        self.assertEqual(labels._labels(batch, build).to_pylist(), [[-100, 6, 7]] * 3)
+        build.assert_called_once()
+        other_rule = mock.Mock(return_value={"labels": [1]})
+        self.assertEqual(labels._labels(batch, other_rule).to_pylist(), [[1]] * 3)
 
     def test_a_record_beyond_a_limit_is_named(self) -> None:
         write_rows("rows.jsonl", [chat("q", "a"), chat("q", "a" * 200)])

@@ -24,7 +24,9 @@ from .._base.private import close_to_others, private_directory
 STREAMED_ROWS = 100  # The checks read so many rows of a stream.
 _LIBRARIES = "datasets", "jinja2", "tokenizers", "transformers", "trl"
 _BYTES_PER_PROCESS = 2 << 20  # For fewer, starting a process costs more than it saves.
+_CHECKED_BYTES_PER_PROCESS = 32 << 20  # Checking a byte is much faster than tokenising it.
 _MAX_PROCESSES = 16
+_BATCH_ROWS = 32
 
 
 def cache_key(*settings: object, files: Iterable[str] = ()) -> str:
@@ -41,12 +43,12 @@ def _software() -> list[object]:
     return [hashlib.sha256(sources).hexdigest(), *versions]
 
 
-def processes(rows: Any, args: Any) -> int | None:
+def processes(rows: Any, args: Any, bytes_each: int = _BYTES_PER_PROCESS) -> int | None:
     """Returns the `num_proc` for work on these rows whose result does not depend on it."""
     given: int | None = args.dataset_num_proc
     if given is not None or not isinstance(rows, Dataset):
         return given
-    wanted = min(rows.data.nbytes // _BYTES_PER_PROCESS, len(rows), _MAX_PROCESSES)
+    wanted = min(rows.data.nbytes // bytes_each, len(rows), _MAX_PROCESSES)
     count: int = min(wanted, len(os.sched_getaffinity(0)))
     return count if count > 1 else None
 
@@ -63,12 +65,22 @@ def for_each_row(
     if not isinstance(rows, Dataset):
         first = enumerate(rows.take(STREAMED_ROWS), 1)
         return [function(row, number, setting, **known) for number, row in first]
+
+    def results_of(batch: Any, indices: list[int]) -> dict[str, list[Any]]:
+        columns, found = dict(batch), []
+        for place, index in enumerate(indices):
+            row = {name: values[place] for name, values in columns.items()}
+            found.append(function(row, index + 1, setting, **known))
+        return {"diloco_result": found}
+
     with args.main_process_first():
         results = rows.map(
-            lambda row, index: {"diloco_result": function(dict(row), index + 1, setting, **known)},
+            results_of,
             with_indices=True,
+            batched=True,
+            batch_size=_BATCH_ROWS,
             remove_columns=rows.column_names,
-            num_proc=processes(rows, args),
+            num_proc=processes(rows, args, _CHECKED_BYTES_PER_PROCESS),
             new_fingerprint=cache_key(rows._fingerprint, function.__name__, setting),
             desc="Checking rows",
         )

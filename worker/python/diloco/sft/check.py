@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import numpy as np
 import trl
 from datasets.fingerprint import Hasher
 from transformers import set_seed
@@ -22,6 +23,7 @@ from .._base.log import logger
 from .._base.watchdog import notify
 from .cache import for_each_row, processes
 from .files import listed
+from .labels import fast_labels
 from .rows import ROW_NUMBER
 from .text import EDGES, as_sequences
 
@@ -77,7 +79,10 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
             whole = copy.copy(args)
             whole.max_length, whole.shuffle_dataset = None, False
             whole.dataset_num_proc = processes(dataset, args)
-            dataset = super()._prepare_dataset(dataset, processor, whole, False, formatter, name)
+            with fast_labels():
+                dataset = super()._prepare_dataset(
+                    dataset, processor, whole, False, formatter, name
+                )
             self.packs_known_rows = packing and hasattr(dataset, "__len__")
             is_too_long = self._check(dataset, args)
             if not hasattr(dataset, "__len__"):
@@ -180,7 +185,7 @@ def _kept(args: trl.SFTConfig) -> slice:
 def _cuts(labels: list[int], kept: slice) -> Iterator[str]:
     """Yields the fault of a row that --max_length drops or shortens."""
     part = labels[kept]
-    if max(part, default=-1) < 0:
+    if not any(label >= 0 for label in reversed(part)):  # Answers are usually at the end.
         yield _DROPPED
     elif len(part) < len(labels) and _count_trained(part) < _count_trained(labels):
         yield _CUT
@@ -195,7 +200,8 @@ class _Decoded:
 
     def __init__(self, tokens: list[int], tokenizer: Any) -> None:
         self._tokenizer = tokenizer
-        self.text = "".join(tokenizer.decode([token for token in tokens if token >= 0]).split())
+        ids = np.array(tokens)  # transformers would test the type of each element of a list.
+        self.text = "".join(tokenizer.decode(ids[ids >= 0]).split())
         self._at = 0  # Turns are looked for in their order, so the next one is usually here.
 
     def find(self, wanted: str) -> str | None:

@@ -78,12 +78,16 @@ double StepsOfUpload(const RoundContext& round, const std::string& worker,
   const auto heard = round.soft.workers.find(worker);
   if (heard == round.soft.workers.end() || heard->second.step_seconds <= 0)
     return 0;
-  double seconds = 0;
-  // The first part bears all the latency.
+  double first = 0, later = 0;
   for (const auto& [part, taken] : heard->second.fragment_uploads)
-    seconds += part > 0 ? taken : 0;
-  return seconds * times.upload / (times.upload - times.upload_begins[1]) /
-         heard->second.step_seconds;
+    (part == 0 ? first : later) += taken;
+  // The first part bears all the latency, so the others give the link's rate.
+  const double seconds =
+      later * times.upload / (times.upload - times.upload_begins[1]);
+  const double latency = std::max(0.0, first - (seconds - later));
+  // Parts that are on their way hide a pause between two turns. Without this
+  // margin, such pauses would count as a slow link and lengthen the next turns.
+  return std::max(0.0, seconds - latency) / heard->second.step_seconds;
 }
 
 // Returns whether the round cannot be released before it has all parts of the

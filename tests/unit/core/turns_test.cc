@@ -101,6 +101,17 @@ TEST_CASE("under auto the turns follow the link, and do not creep") {
   CHECK(run.View("a").leases[0].eager);
 }
 
+TEST_CASE("a link's latency shortens the turns") {
+  TurnsRun run;
+  run.policy.overlap_share = 0;
+  run.policy.overlap_auto = true;
+  run.seconds_a_part = 10;
+  for (int i = 0; i < 3; ++i) run.SyncInTurn();
+  CHECK(TurnSteps(run.context(), run.lease()) == 36);
+  run.soft.workers["a"].fragment_uploads[0] += 20;
+  CHECK(TurnSteps(run.context(), run.lease()) == 18);
+}
+
 TEST_CASE("parts take no turns if the last update is no guide to the next") {
   TurnsRun run;
   SECTION("a newcomer") {

@@ -48,8 +48,8 @@ class Results(unittest.TestCase):
         for phrase in (
             f"two sites reach a given loss {x(study.ours, 2, 100)} times as fast",
             f"eight sites {x(study.ours, 8, 100)} times",
-            f"both methods are {x(study.synchronous, 8, 500, speed_up.INT4_BYTES)} times",
-            f"both methods are {x(study.ours, 8, 500)} times",
+            f"it reaches {x(study.synchronous, 8, 500, speed_up.INT4_BYTES)} times",
+            f"ours reaches {x(study.ours, 8, 500)} times",
             f"send {headline.traffic(default)[2]} times fewer bytes",
             f"their loss is {headline.gap(default, records).removeprefix('+')} higher",
         ):

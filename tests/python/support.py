@@ -22,6 +22,9 @@ import diloco  # noqa: E402
 from diloco._coordinator.status import parse_history  # noqa: E402
 
 torch.set_num_threads(1)
+# PyTorch makes its thread pool again at the first use after a fork, and aborts if two threads race
+# to do so. The child's only thread therefore goes first.
+os.register_at_fork(after_in_child=lambda: torch.set_num_threads(torch.get_num_threads()))
 gc.set_threshold(100_000)  # A full collection walks all of torch and transformers.
 os.environ["GLOO_SOCKET_IFNAME"] = "lo"
 INTERVAL = 4

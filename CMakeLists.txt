@@ -3,7 +3,7 @@
 cmake_minimum_required(VERSION 4.4)
 include(common/choose_compiler.cmake)
 # The programs, the packages and the wheel all take their version from this line.
-project(diloco VERSION 0.9.0 LANGUAGES CXX)
+project(diloco VERSION 0.10.0 LANGUAGES CXX)
 
 option(DILOCO_BUILD_WORKER_TORCH "Build what links LibTorch: diloco-worker and its tests" ON)
 option(DILOCO_BUILD_TESTS "Build the tests and benches" ON)

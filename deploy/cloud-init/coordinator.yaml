@@ -22,7 +22,7 @@ runcmd:
   - |
     set -eu
     PACKAGES_URL=https://files.example.org/diloco  # Where you uploaded the .deb files.
-    VERSION=0.9.0
+    VERSION=0.10.0
     cd "$(mktemp -d)"
     for package in dilococtl diloco-coordinator; do
       curl -fsSLO --retry 5 "$PACKAGES_URL/${package}_${VERSION}_$(dpkg --print-architecture).deb"

@@ -9,6 +9,7 @@
 #include "common/base/little_endian.h"
 #include "common/base/split_mix.h"
 #include "common/io/digest.h"
+#include "common/tensor/part_file.h"
 
 namespace diloco {
 namespace {
@@ -75,6 +76,11 @@ absl::Status InitialiseRange(const ModelConfig& config, const Layout& layout,
         }
         return absl::OkStatus();
       });
+}
+
+bool IsBuiltAtSites(const Layout& layout, uint32_t fragment, Codec down) {
+  return layout.fragments[fragment].first * sizeof(float) >=
+         PartFileBytes(down, layout.elements);
 }
 
 }  // namespace diloco

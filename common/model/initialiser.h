@@ -1,4 +1,4 @@
-// theta(0) from a seed: computed once, by the coordinator, and handed out.
+// theta(0) from a seed: the coordinator computes it, and sites most of it.
 // Integer arithmetic and single IEEE operations only, so the same bits on every
 // CPU, compiler and optimisation level; a golden digest test holds it still.
 #ifndef COMMON_MODEL_INITIALISER_H_
@@ -9,6 +9,7 @@
 #include "absl/status/status.h"
 #include "absl/types/span.h"
 #include "common/model/model_config.h"
+#include "common/tensor/codec.h"
 #include "common/tensor/layout.h"
 
 namespace diloco {
@@ -24,6 +25,11 @@ absl::Status InitialiseTheta(const ModelConfig& config, const Layout& layout,
 absl::Status InitialiseRange(const ModelConfig& config, const Layout& layout,
                              uint64_t seed, int64_t first,
                              absl::Span<float> values);
+
+// Whether a site builds `fragment` of a new model from the seed. It downloads
+// the first fragments anyway, because the first rounds are planned from the
+// time that the bytes of one sync take in the codec `down`.
+bool IsBuiltAtSites(const Layout& layout, uint32_t fragment, Codec down);
 
 }  // namespace diloco
 

@@ -119,7 +119,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
        .doc =
            "Shortest value of `interval: auto`, which caps the traffic. `auto` "
            "is 25, or 30 from existing weights. A short run may use less. "
-           "Default: [a rule](defaults.md).",
+           "Default: [a rule](../configuration.md#defaults).",
        .change = boundary});
   table.Add({.path = "sync.interval_first",
              .value = Count(&sync->interval_first, 0u, 1000000u),
@@ -290,14 +290,14 @@ void AddSync(FieldTable& table, RunConfig* config) {
            OrDerived(Real(&config->outer.lr, kRateBounds), kOuterLrKey, config),
        .doc = "Outer learning rate. The `sparse` preset has 7, because "
               "it has no momentum. `auto` derives it from the run. Default: [a "
-              "rule](defaults.md).",
+              "rule](../configuration.md#defaults).",
        .change = boundary});
   table.Add({.path = "outer.momentum",
              .value = OrDerived(Real(&config->outer.momentum, kDecayBounds),
                                 kOuterMomentumKey, config),
              .doc = "Outer momentum; `sgd` has none. `auto` derives it from "
                     "`join.expected` and the number of outer steps. Default: "
-                    "[a rule](defaults.md).",
+                    "[a rule](../configuration.md#defaults).",
              .change = boundary});
   AddOuterSchedule(table, &config->outer.schedule);
 }
@@ -408,7 +408,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
            Count(&eval->tokens, 1, kMaxTokens), "all",
            [eval] { return eval->tokens == 0; }, [eval] { eval->tokens = 0; }),
        .doc = "Tokens per evaluation, taken from the start of each shard. "
-              "Default: [a rule](defaults.md).",
+              "Default: [a rule](../configuration.md#defaults).",
        .change = at_once});
   table.Add(
       {.path = "keep.last",
@@ -423,7 +423,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                     "plain number counts the versions of each fragment, so 50 "
                     "keeps versions 200, 400 and so on of 4 fragments. A "
                     "change applies to new models only. "
-                    "Default: [a rule](defaults.md).",
+                    "Default: [a rule](../configuration.md#defaults).",
              .change = local});
   table.Add({.path = "keep.free_space",
              .value = Bytes(&config->keep.free_space),
@@ -495,7 +495,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                     "since the last one exceed 50 GB and twice its size. A new "
                     "worker downloads the "
                     "newest snapshot and every change since. Default: [a "
-                    "rule](defaults.md).",
+                    "rule](../configuration.md#defaults).",
              .change = local});
   table.Add(
       {.path = "state.spread",

@@ -59,7 +59,8 @@ void AddTrainFields(FieldTable& table, RunConfig* config) {
   table.Add(OptimizerField(train));
   table.Add({.path = "train.optimizer.lr",
              .value = Real(&train->lr, kRateBounds),
-             .doc = "Peak inner learning rate. Default: [a rule](defaults.md).",
+             .doc = "Peak inner learning rate. Default: [a "
+                    "rule](../configuration.md#defaults).",
              .change = boundary});
   table.Add({.path = "train.optimizer.betas",
              .value = OrDerived(
@@ -76,7 +77,7 @@ void AddTrainFields(FieldTable& table, RunConfig* config) {
                                 kWeightDecayKey, config),
              .doc = "Decoupled weight decay, applied to matrices only. `auto` "
                     "lowers it for long runs and strong outer steps. Default: "
-                    "[a rule](defaults.md)."});
+                    "[a rule](../configuration.md#defaults)."});
   table.Add({.path = "train.optimizer.clip",
              .value = Real(&train->clip, {0, 1e6}),
              .doc = "Maximum global gradient norm; 0 disables clipping."});
@@ -96,7 +97,7 @@ void AddTrainFields(FieldTable& table, RunConfig* config) {
              .value = OrSteps(Count(&train->warmup_tokens, 0, kMaxTokens),
                               &config->in_steps.warmup),
              .doc = "Length of the linear warm-up, in tokens from all workers. "
-                    "Default: [a rule](defaults.md).",
+                    "Default: [a rule](../configuration.md#defaults).",
              .change = boundary});
   table.Add({.path = "train.schedule.decay_share",
              .value = Real(&train->decay_share, kShareBounds),

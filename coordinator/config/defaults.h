@@ -1,6 +1,6 @@
 // Chooses the values of the keys that a run file leaves open. Every run file
 // passes through here, whether `dilococtl config init`, a Python program or a
-// person wrote it. docs/reference/defaults.md states the rules.
+// person wrote it. docs/configuration.md states the rules.
 //
 // A key's value comes from the first of these that has it:
 //

@@ -1,6 +1,6 @@
 // Derives the values of the keys that are set to `auto`. They follow from the
 // batch, the interval, the number of workers and the length of the run.
-// docs/reference/algorithm.md states the rules and links to the evidence.
+// docs/algorithm.md states the rules and links to the evidence.
 #ifndef COORDINATOR_CONFIG_DERIVED_H_
 #define COORDINATOR_CONFIG_DERIVED_H_
 

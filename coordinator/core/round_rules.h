@@ -1,6 +1,6 @@
 // Derives the rules of rounds from the settings. Scheduling code asks for a
-// rule, and never which keys were set. docs/internals/coordinator.md follows
-// one round through all the files of scheduling.
+// rule, and never which keys were set. README.md follows one round through all
+// the files of scheduling.
 #ifndef COORDINATOR_CORE_ROUND_RULES_H_
 #define COORDINATOR_CORE_ROUND_RULES_H_
 

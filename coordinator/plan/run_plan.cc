@@ -6,6 +6,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
+#include "common/model/initialiser.h"
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/outer_rules.h"
@@ -276,13 +277,12 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       static_cast<double>(together ? plan.bytes_down : largest_down) / room;
   const double exchanges =
       static_cast<double>(plan.rounds) * static_cast<double>(input.workers);
-  // Sites build the later fragments of a new built-in model from the seed.
   const bool seeded =
       config.StartsFromRandomWeights() && config.model.named_tensors == nullptr;
   double model_bytes = 0;
-  for (const FragmentPlan& fragment : plan.fragments) {
-    if (seeded && model_bytes >= static_cast<double>(plan.bytes_down)) break;
-    model_bytes += 4.0 * static_cast<double>(fragment.elements);
+  for (uint32_t f = 0; f < layout.fragments.size(); ++f) {
+    if (seeded && IsBuiltAtSites(layout, f, config.sync.down)) break;
+    model_bytes += 4.0 * static_cast<double>(layout.fragments[f].elements);
   }
   plan.egress = exchanges * static_cast<double>(plan.bytes_down) +
                 input.workers * model_bytes;

@@ -46,7 +46,7 @@ def present(cluster: Cluster, time_taken: str) -> None:
     print(f"  {shlex.join(sample)}")
     print(f"  {shlex.join(serve)}  # serves this run and its status page again")
     print("  deploy/quickstart --text FILE  # trains on your own text")
-    print("  To train on several machines, see docs/multi-machine.md.")
+    print("  To train on several machines, see docs/quickstart.md.")
 
 
 def _compare(machine: Machine, run: Run, tokens: int, loss: float) -> None:

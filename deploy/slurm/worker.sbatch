@@ -11,7 +11,7 @@
 #   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
 #     --cpus-per-task=8 worker.sbatch
 #
-# If the first argument is a Python script, each task runs that as a rank (docs/torchtitan.md).
+# If the first argument is a Python script, each task runs that as a rank (docs/python.md).
 # For a run of the trainer transformers, export DILOCO_TRAINER=transformers (docs/transformers.md).
 #
 # The worker drains on pre-emption and before the time limit, and the job returns to the queue.

@@ -1,5 +1,5 @@
 // Finds a secret that all ranks of a native island have, and no stranger has.
-// LaunchRanks calls it before it forks. docs/islands.md lists the sources.
+// LaunchRanks calls it before it forks. docs/gpus.md lists the sources.
 #ifndef WORKER_ISLAND_JOB_SECRET_H_
 #define WORKER_ISLAND_JOB_SECRET_H_
 

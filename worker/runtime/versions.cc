@@ -218,12 +218,8 @@ bool Inbox::CanBuild(uint32_t fragment, const RunView& view) {
   const RunSettings& settings = s_.joined.settings;
   if (settings.model.named_tensors != nullptr ||
       view.fragments.size() != copies_.size() ||
-      view.fragments[fragment].version != 0)
-    return false;
-  // The first fragments are downloaded anyway, because the first rounds are
-  // planned from the time that the bytes of one sync take.
-  if (s_.layout.fragments[fragment].first * sizeof(float) <
-      PartFileBytes(settings.codec_down, s_.layout.elements))
+      view.fragments[fragment].version != 0 ||
+      !IsBuiltAtSites(s_.layout, fragment, settings.codec_down))
     return false;
   if (from_seed_.has_value()) return *from_seed_;
   // The smallest fragment is the cheapest way to recognise a pretrained model.

@@ -104,7 +104,8 @@ class Inbox {
   std::map<uint32_t, double> apply_seconds_;
   double expected_sync_ = 0;  // Seconds, estimated from the first download.
   std::optional<bool> from_seed_;  // Whether the run began there, if known.
-  int64_t built_elements_ = 0;     // These were not part of that download.
+  // The elements that were built from the seed instead of being downloaded.
+  int64_t built_elements_ = 0;
 };
 
 }  // namespace diloco

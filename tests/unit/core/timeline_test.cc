@@ -1,4 +1,4 @@
-// Follows the worked timeline of docs/internals/coordinator.md.
+// Follows the worked timeline of coordinator/core/README.md.
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
 

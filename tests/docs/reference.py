@@ -38,21 +38,30 @@ See also the [syntax](../configuration.md#syntax) and the [examples](../../deplo
 
 ## Run file
 
-The [defaults](defaults.md) are those of a new run that names no [preset](../algorithm.md#presets).
-The last column says when a [change](../operations.md#changing-settings) to an existing run takes
-effect."""
+The [defaults](../configuration.md#defaults) are those of a new run that names no
+[preset](../algorithm.md#presets). The last column says when a
+[change](../operations.md#changing-settings) to an existing run takes effect. A range without
+another description, such as "1 to 1024", means whole numbers. A name has 1 to 63 of the characters
+a-z, 0-9, `-`, `_` and `.`, and begins with a letter or a digit."""
+
+# The introduction explains what these phrases say, or the values themselves show it.
+IMPLIED = re.compile(
+    r"a whole number from |^one of |^a duration from | with a port from 0 to 65535"
+    r"|: 1 to 63 of a-z, 0-9, '-', '_', '.', beginning with a letter or digit"
+)
 
 COMMANDS_INTRO = """\
 # Command reference
 
-The `--help` output of [diloco-coordinator](#diloco-coordinator) and
+This page has the `--help` output of [diloco-coordinator](#diloco-coordinator) and
 [diloco-worker](#diloco-worker). [dilococtl](dilococtl.md) has its own page."""
 
 METRICS_INTRO = """\
 # Metrics reference
 
 Each daemon serves Prometheus metrics at `/metrics` on its `listen.metrics` address. Workers do so
-only if that key is set. Some series appear only once they have a value."""
+only if that key is set. A metric's labels stand in braces. Some series appear only once they have a
+value."""
 
 
 def output_of(program: str, *arguments: str) -> str:
@@ -74,7 +83,7 @@ def key_row(key: str, accepted: str, default: str, doc: str) -> list[str]:
         doc, default = doc.replace(derived[0], ""), derived[1]
     else:
         default = f"`{default}`" if default else "Required"
-    accepted = accepted.replace(str(2**64 - 1), "2^64 - 1")
+    accepted = IMPLIED.sub("", accepted).replace(str(2**64 - 1), "2^64 - 1")
     accepted = re.sub(r"\b1(0{9,})\b", lambda power: f"10^{len(power[1])}", accepted)
     return [f"`{key}`", doc, accepted.replace("*", r"\*"), default]
 
@@ -98,15 +107,26 @@ def configuration_page() -> list[str]:
     return [*blocks, "## Worker file", table(header, worker_rows)]
 
 
-def help_block(*command: str) -> str:
-    return f"```text\n{output_of(*command, '--help')}```"
+def command_help(program: str, command: str, overview: str) -> str:
+    """Returns a command's help, without what the program's `overview` says already."""
+    summary, _, text = output_of(program, command, "--help").partition("\n")
+    if summary not in overview:
+        text = f"{summary}\n{text}"
+    text = text.replace("\nFor TLS and proxies, see dilococtl --help.\n", "")
+    inherited = {line for line in overview.splitlines() if line.startswith("  -")}
+    text = "\n".join(line for line in text.split("\n") if line not in inherited)
+    return text.replace("Options:\n\n", "")
 
 
 def program_help(program: str, heading: str) -> list[str]:
-    overview = help_block(program)
-    blocks = [f"{heading} {program}", overview]
-    for command in re.findall(r"(?m)^  (?!diloco|version)([a-z][a-z-]*) ", overview):
-        blocks += [f"{heading}# {program} {command}", help_block(program, command)]
+    overview = output_of(program, "--help")
+    blocks = [f"{heading} {program}", f"```text\n{overview}```"]
+    commands = re.findall(r"(?m)^  (?!diloco|version)([a-z][a-z-]*) ", overview)
+    if commands:
+        blocks.append("The commands below also take the options above, where those apply.")
+    for command in commands:
+        text = command_help(program, command, overview)
+        blocks += [f"{heading}# {program} {command}", f"```text\n{text}```"]
     return blocks
 
 
@@ -195,13 +215,14 @@ def metric_rows(exposition: str) -> Iterable[list[str]]:
         labels = set(re.findall(r'(\w+)="', "".join(samples)))
         if GPU_METRIC.search(name) and name.startswith("diloco_coordinator_worker_"):
             labels.add("worker")
-        yield [f"`{name}`", kind, ", ".join(f"`{label}`" for label in sorted(labels)), doc]
+        selector = f"{name}{{{','.join(sorted(labels))}}}" if labels else name
+        yield [f"`{selector}`", kind, doc]
 
 
 def metrics_page() -> list[str]:
     blocks = [METRICS_INTRO]
     for daemon, exposition in scrape_tiny_run().items():
-        header = ["Metric", "Type", "Labels", "Description"]
+        header = ["Metric", "Type", "Description"]
         blocks += [f"## {daemon}", table(header, metric_rows(exposition))]
     return blocks
 

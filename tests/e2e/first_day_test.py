@@ -1,4 +1,4 @@
-"""Follows docs/multi-machine.md, and compares what the programs print with first_day.txt.
+"""Follows the steps of docs/quickstart.md, and compares what the programs print with first_day.txt.
 
 With DILOCO_WRITE_TRANSCRIPT=1, it trains the guide's run at full length and rewrites that file.
 """
@@ -14,7 +14,7 @@ import harness
 
 TRANSCRIPT = Path(__file__).with_name("first_day.txt")
 WRITES = bool(os.environ.get("DILOCO_WRITE_TRANSCRIPT"))
-GUIDE = guide.page("docs/multi-machine.md")
+GUIDE = guide.several_machines(guide.page("docs/quickstart.md"))
 TWENTY_ROUNDS = "12800 --seq-len 32 --batch-tokens 64"
 # Whether these lines appear depends on the machine or its speed.
 INCIDENTAL = re.compile(
@@ -101,7 +101,7 @@ class FirstDay(guide.Case):
 
     def test_the_manual_shows_parts_of_the_transcript(self):
         known = set(map(shape, TRANSCRIPT.read_text().splitlines()))
-        for name in ("README.md", "docs/multi-machine.md"):
+        for name in ("README.md", "docs/quickstart.md"):
             outputs = re.findall(
                 r"<!-- transcript -->\n\n```text\n(.*?)```", guide.page(name), re.S
             )

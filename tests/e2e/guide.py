@@ -24,6 +24,27 @@ def page(name):
     return Path(harness.ROOT, name).read_text(encoding="utf-8")
 
 
+def section(text: str, heading: str) -> str:
+    """Returns the text under a heading of a page, with its subsections."""
+    # A comment in a fenced block looks like a heading, so the pattern consumes such blocks.
+    found = re.finditer(r"(?m)^ *```(?s:.*?)^ *```|^(#+) (.*)\n", text)
+    headings = [match for match in found if match[1]]
+    (own,) = (match for match in headings if match[2] == heading)
+    later = headings[headings.index(own) + 1 :]
+    ends = (match.start() for match in later if len(match[1]) <= len(own[1]))
+    return text[own.end() : next(ends, len(text))]
+
+
+def one_machine(first_run: str) -> str:
+    """Returns the part of the page "First run" that uses the quickstart script."""
+    return section(first_run, "On one machine")
+
+
+def several_machines(first_run: str) -> str:
+    """Returns the numbered steps of the page "First run"."""
+    return section(first_run, "On several machines")
+
+
 def blocks(language, text):
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
@@ -111,8 +132,8 @@ class Case(unittest.TestCase):
         self.assertEqual(server.terminate(), 0, server.log())
 
     def follow_several_machines(self, cluster, guide, changes, second_site="--ranks auto"):
-        """Runs `guide`, the text of multi-machine.md, on empty sites, from its command for a real
-        size. Returns the run's home."""
+        """Runs `guide`, the text from several_machines(), on empty sites, from its command for a
+        real size. Returns the run's home."""
         metrics, web = (f"127.0.0.1:{harness.free_port()}" for _ in range(2))
         text = self.replaced(guide, changes | {"127.0.0.1:7690": web})
         _, serve, invite, train, watch, plan, prometheus, queries, use, real = blocks("sh", text)

@@ -1,4 +1,4 @@
-"""Runs the commands of the README and of docs/multi-machine.md as written, with a
+"""Runs the commands of the README and the steps of docs/quickstart.md as written, with a
 directory for each machine. Only addresses and the length of training change."""
 import os
 from pathlib import Path
@@ -8,7 +8,7 @@ import harness
 from guide import blocks
 
 README = guide.page("README.md")
-GUIDE = guide.page("docs/multi-machine.md")
+GUIDE = guide.several_machines(guide.page("docs/quickstart.md"))
 
 
 class Readme(guide.Case):

@@ -1,6 +1,6 @@
 # DiLoCo (arXiv 2311.08105), 150 M: synchronous training with eight times the batch continues
 # round 48 of diloco-150m-baseline.yaml.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: diloco-150m-baseline-8x, seed: 2}    # seed 1 has the pretraining's order of data
 model: {from: ./diloco-150m-pretrained}
 data:

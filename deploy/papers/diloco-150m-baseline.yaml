@@ -1,6 +1,6 @@
 # DiLoCo (arXiv 2311.08105), 150 M: one worker from random weights. The shape has the paper's
 # layers, width and heads. The feed-forward width and the tied head give it the paper's size.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: diloco-150m-baseline}
 model: {layers: 12, hidden: 896, heads: 16, head_dim: 64, ffn: 2400, vocab: 32000, tied: true}
 data:

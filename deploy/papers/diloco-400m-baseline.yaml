@@ -1,6 +1,6 @@
 # DiLoCo (arXiv 2311.08105), 400 M: one worker from random weights. The shape has the paper's
 # layers, width and heads. The feed-forward width and the tied head give it the paper's size.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: diloco-400m-baseline}
 model: {layers: 12, hidden: 1536, heads: 12, head_dim: 128, ffn: 4096, vocab: 32000, tied: true}
 data:

@@ -1,5 +1,5 @@
 # DiLoCo (arXiv 2311.08105), 400 M: eight workers continue round 48 of diloco-400m-baseline.yaml.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: diloco-400m, seed: 2}    # seed 1 has the pretraining's order of data
 model: {from: ./diloco-400m-pretrained}
 data:

@@ -1,5 +1,5 @@
 # OpenDiLoCo (arXiv 2407.07852), 150 M: synchronous training with eight times the batch.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: opendiloco-150m-baseline-8x}
 model: {layers: 12, hidden: 1024, heads: 16, ffn: 2688, vocab: 32000}
 data:

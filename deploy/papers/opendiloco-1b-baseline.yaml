@@ -1,5 +1,5 @@
 # OpenDiLoCo (arXiv 2407.07852), 1.1 B: one worker from random weights.
-# This project has not trained it. docs/papers.md has the commands.
+# This project has not trained it. README.md has the commands.
 run: {name: opendiloco-1b-baseline}
 model: {layers: 22, hidden: 2048, heads: 32, kv_heads: 4, ffn: 5632, vocab: 32000}
 data:

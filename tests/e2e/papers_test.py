@@ -1,4 +1,4 @@
-"""Checks the files of deploy/papers, and runs docs/papers.md on a tiny model and a mock hub."""
+"""Checks the files of deploy/papers, and runs its README on a tiny model and a mock hub."""
 
 import gzip
 import json
@@ -16,7 +16,7 @@ import harness
 from mock_hub import NAME, Hub
 
 PAPERS = Path(harness.ROOT, "deploy/papers")
-PAGE = guide.page("docs/papers.md")
+PAGE = guide.page("deploy/papers/README.md")
 RUNS = {path.stem: yaml.safe_load(path.read_text()) for path in PAPERS.glob("*diloco-*.yaml")}
 TINY = {"layers": 1, "hidden": 16, "heads": 1, "head_dim": 16, "ffn": 32, "vocab": 400}
 SEQ_LEN = 32

@@ -16,7 +16,7 @@ LLAMA = {"model_type": "llama", "hidden_act": "silu", "max_position_embeddings":
 # MuLoCo's files have no run with two workers, so that gain is compared with both neighbours.
 MULOCO_GAINS = {2: (0.7 / (1 - 0.6), 0.9 / (1 - 0.8)), 8: (0.9 / (1 - 0.8),)}
 # Shapes of about 150 M, 1 B and 8 B parameters, each with a recipe's global batch and its rate of
-# Muon in our scale. docs/reference/defaults.md gives the sources, and the recipes for AdamW.
+# Muon in our scale. coordinator/config/README.md gives the sources, and the recipes for AdamW.
 RECIPES = {
     (12, 1024, 2048, 16_000): ("Moonlight, 399 M", 786_432, 9.5e-4),
     (16, 2048, 6144, 32_000): ("Moonlight, 822 M", 1_310_720, 8.8e-4),

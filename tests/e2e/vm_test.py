@@ -26,8 +26,8 @@ class Plans(unittest.TestCase):
         return json.loads(text) if "--json" in flags else text
 
     def test_the_table_of_the_manual(self):
-        manual = Path(harness.ROOT, "docs/scale-out.md").read_text()
-        section = manual.split("### Which VM to rent")[1].split("\n#")[0]
+        manual = Path(harness.ROOT, "docs/planning.md").read_text()
+        section = manual.split("\n## Which VM to rent")[1].split("\n#")[0]
         rows = re.findall(r"(?m)^\| (\d+ [MB]) \|(.*)", section)
         self.assertEqual(len(rows), 6)
         for shape, row in rows:

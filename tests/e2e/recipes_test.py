@@ -1,4 +1,4 @@
-"""Runs docs/recipes.md on the run of docs/multi-machine.md, with a tiny model and a local text."""
+"""Runs the recipes of docs/operations.md, with a tiny model and a local text."""
 
 import csv
 import json
@@ -52,8 +52,8 @@ class Recipes(guide.Case):
         self.operate(self.replaced(init, small))
 
     def recipe(self, title: str, language: str = "sh") -> list[str]:
-        page = self.replaced(guide.page("docs/recipes.md"), SIZES)
-        (section,) = (text for text in page.split("\n## ") if text.startswith(title))
+        page = self.replaced(guide.page("docs/operations.md").partition("\n## Recipes")[2], SIZES)
+        (section,) = (text for text in page.split("\n### ") if text.startswith(title))
         return guide.blocks(language, section)
 
     def write(self, name: str, verses: str) -> None:

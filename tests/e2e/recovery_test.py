@@ -66,7 +66,7 @@ class Recovery(guide.Case):
             address = cluster.settings["listen"]["control"] = f"127.0.0.1:{cluster.port}"
             cluster.start_coordinator()
             shard = harness.data_dir() + "/train-0"
-            changes = {"data/train-*": shard, "vm2.example.org:7600": address}
+            changes = {"--ranks auto": f"--shard {shard}.bin", "vm2.example.org:7600": address}
             script = "DILOCO_SCRATCH=scratch-0 exec " + self.replaced(move, changes)
             moved = guide.start(cluster, ".", script)
             cluster.wait_log(moved, "joined run")

@@ -172,7 +172,7 @@ class Pretraining(unittest.TestCase):
 
     @harness.long
     def test_the_recipe_for_a_longer_context(self):
-        recipe = guide.page("docs/recipes.md").partition("\n## More context")[2]
+        recipe = guide.page("docs/operations.md").partition("\n### More context")[2]
         run = self.enterContext(TransformersRun("qwen3-moe"))
         run.init("--tokens=2k", "--workers=1", *SIZES)
         run.start_coordinator()

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/torchtitan.md on a tiny model. Only sizes and addresses change."""
+"""Runs the manual's section on torchtitan with a tiny model. Only sizes and addresses change."""
 
 import os
 import re
@@ -13,13 +13,14 @@ from two_layouts import ROWS
 
 import guide  # isort: skip
 
+SECTION = guide.page("docs/python.md").partition("\n## torchtitan\n")[2].partition("\n## ")[0]
 SIZES = {
     "from torchtitan_recipes.models.llama3 import": "from torchtitan_test import recipe as",
     "dataloader.seed": "dataloader.site",
     "seq_len=8192": "",
     "1048576": str(ROWS),
     "160B": str(2 * 2 * INTERVAL * ROWS),
-    "interval: 100, overlap: 5": f"interval: {INTERVAL}, overlap: 1, fragments: 2",
+    "\njoin:": f"\nsync: {{interval: {INTERVAL}}}\njoin:",
     "--ntasks-per-node=8": "--ntasks-per-node=2",
     "--nodes=8": "--nodes=1",
 }
@@ -51,19 +52,18 @@ runpy.run_path(sys.argv[0], run_name="__main__")' "$@"
 
 class Page(guide.Case):
     def test_the_real_recipe_fits_the_jobs(self) -> None:
-        page = guide.page("docs/torchtitan.md")
         sites: dict[str, Any] = {}
-        exec(*guide.blocks("python", page), sites)
+        exec(*guide.blocks("python", SECTION), sites)
         config = sites["site_a"]()
         training = config.training
         self.assertLess(config.optim.lr_scheduler.warmup_steps / training.steps, 0.02)
-        self.assertTrue(jobs := re.findall(r"--nodes=(\d+) --ntasks-per-node=(\d+)", page))
+        self.assertTrue(jobs := re.findall(r"--nodes=(\d+) --ntasks-per-node=(\d+)", SECTION))
         for nodes, tasks in jobs:
             at_once = int(nodes) * int(tasks) * training.num_tokens_per_microbatch_per_dp_rank
             self.assertEqual(training.num_tokens_per_train_step % at_once, 0)
 
     def test_two_clusters_train_and_export(self) -> None:
-        page = self.replaced(guide.page("docs/torchtitan.md"), SIZES)
+        page = self.replaced(SECTION, SIZES)
         initial, start, invite, submit, export = guide.blocks("sh", page)
         cluster = self.enterContext(harness.Cluster())
         home, commands = Path(cluster.path("coordinator")), Path(cluster.path("bin"))

@@ -13,7 +13,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "experiments"))
 from report import Report, with_table
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-PAGE, PLOT = DOCS / "benchmarks.md", DOCS / "images/sync-time.svg"
+PAGE, PLOT = DOCS / "results.md", DOCS / "images/sync-time.svg"
 CASE = {"sites": 4, "site_mbit": 50, "round_trip_ms": 100}
 # This grey has about the same contrast with white as with GitHub's dark background.
 INK = "#757d87"
@@ -22,6 +22,7 @@ BLUE, ORANGE, PURPLE = "#2f81f7", "#c96a15", "#a065e8"
 BARS = {
     ("torchft", 0): ("torchft, fp32", PURPLE),
     ("gloo", 0): ("Gloo all-reduce, fp16", ORANGE),
+    ("ours-fp16", 500): ("This project, fp16", BLUE),
     ("ours", 500): ("This project, 4 bits", BLUE),
 }
 PANELS = {0: "No packet loss", 0.1: "0.1% packet loss"}
@@ -54,7 +55,7 @@ def draw(rows, path):
     from matplotlib.figure import Figure
 
     with matplotlib.rc_context(STYLE):
-        figure = Figure(figsize=(8.5, 2.6), layout="constrained")
+        figure = Figure(figsize=(8.5, 3), layout="constrained")
         panels = figure.subplots(1, len(PANELS), sharex=True, sharey=True)
         for axes, loss_percent in zip(panels, PANELS, strict=True):
             draw_panel(axes, rows, loss_percent)

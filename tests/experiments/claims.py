@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Redraws the tables and the plot of docs/results.md from the recorded runs. It trains nothing."""
+"""Redraws the studies' tables and plots from the recorded runs. It trains nothing."""
 
 import argparse
 import math
@@ -22,6 +22,7 @@ from scaled import Results
 from study import rate_of
 
 PAGE, README = programs.ROOT / "docs/results.md", programs.ROOT / "README.md"
+HERE = Path(__file__).resolve().parent
 HEADLINE = headline.Headline(Path(), headline.Headline.published())
 PRETRAINED = pretrained.Pretrained(Path(), pretrained.Pretrained.published())
 SPEED_UP = speed_up.Study(Results(speed_up.PUBLISHED))
@@ -36,20 +37,12 @@ def unrecorded(run: Run) -> NoReturn:
 LAB = Lab(reproduce.PUBLISHED, unrecorded)
 
 
-def first_of_each_arm(records: list[Json]) -> dict[str, Json]:
-    """Later rates and seeds are in the study's own table."""
-    firsts: dict[str, Json] = {}
-    for record in records:
-        firsts.setdefault(record["run"]["arm"], record)
-    return firsts
-
-
 def change(run: Run, baseline: Run) -> str:
     return f"{LAB.loss(run) / LAB.loss(baseline) - 1:+.1%}"
 
 
 def link(text: str, section: str) -> str:
-    return f"[{text}](reference/experiments.md#{section})"
+    return f"[{text}](#{section})"
 
 
 def verdict(gap: str) -> str:
@@ -64,10 +57,10 @@ def mean_above(method: str, baseline: str, interval: int) -> str:
 def main_claims(records: list[Json]) -> Rows:
     eight = headline.best_of_each_arm(records)[headline.EIGHT]
     syncs, _, saving = headline.traffic(eight)
-    gap = headline.gap(eight, records)
+    gap, steps = headline.gap(eight, records), eight["run"]["steps"]
     fewer_bytes = (
-        f"{verdict(gap)}[{gap}](#pretraining) with `spectral`, which "
-        f"sends {saving} times fewer bytes in {eight['run']['steps'] // syncs} times fewer syncs"
+        f"{verdict(gap)}[{gap}](studies.md#pretraining) with `spectral`, which sends {saving} "
+        f"times fewer bytes than fp32 gradients in {steps // syncs} times fewer syncs"
     )
     large_batch, alone = (
         f"{link(mean_above(papers.PAPER_OUTER, baseline, 500), 'the-papers-protocol')} with the "
@@ -113,7 +106,7 @@ def claims(records: list[Json]) -> Report:
     run = papers.tuned(LAB)
     fp16 = link(change(run, run.but({"sync.up": "fp32"})), "fp16-updates")
     # This benchmark keeps no raw results.
-    busy = "[92%](benchmarks.md#utilisation), with padded steps on an emulated link that allows 93%"
+    busy = "[92%](../bench/README.md#utilisation), with padded steps on a link that allows 93%"
     rows: Rows = [
         ["**DiLoCo** (arXiv 2311.08105)", "", "", ""],
         *main_claims(records),
@@ -148,32 +141,22 @@ def pretraining(records: list[Json]) -> Report:
     return Report(["Run", *columns], rows, [])
 
 
-def fine_tuning(finals: dict[str, Json]) -> Report:
-    before = finals[pretrained.UNTRAINED]["losses"]["unrelated"]
-    rows: Rows = []
-    for arm, record in finals.items():
-        losses = record["losses"]
-        forgetting = "" if arm == pretrained.UNTRAINED else f"{losses['unrelated'] - before:+.3f}"
-        rows.append([pretrained.TITLES[arm], losses["valid"], forgetting])
-    return Report(["Run", "Held-out loss", "Forgetting"], rows, [])
-
-
 def pages() -> dict[Path, str]:
     """Returns the text of each page, with tables of the recorded results."""
     records = HEADLINE.records()
     if missing := {headline.BASELINE, headline.EIGHT} - set(headline.best_of_each_arm(records)):
         raise SystemExit(f"first train with headline.py --only {' '.join(sorted(missing))}")
-    texts = {PAGE: PAGE.read_text("utf-8")}
+    texts: dict[Path, str] = {}
     for page, name, report in (
-        (PAGE, "claims", claims(records)),
-        (PAGE, "pretraining", pretraining(records)),
-        (PAGE, "pretrained", fine_tuning(first_of_each_arm(PRETRAINED.records()))),
         (PAGE, "speed-up", SPEED_UP.headline()),
-        (PAGE, "speed-up-small", SPEED_UP.details(speed_up.SMALL)),
-        (PAGE, "speed-up-larger", SPEED_UP.details(speed_up.LARGER)),
-        (PAGE, "rates", rates.compare(Results(rates.PUBLISHED))[0]),
+        (HERE / "speed_up.md", "speed-up-small", SPEED_UP.details(speed_up.SMALL)),
+        (HERE / "speed_up.md", "speed-up-larger", SPEED_UP.details(speed_up.LARGER)),
+        (HERE / "defaults.md", "rates", rates.compare(Results(rates.PUBLISHED))[0]),
+        (HERE / "papers.md", "claims", claims(records)),
+        (HERE / "studies.md", "pretraining", pretraining(records)),
     ):
-        texts[page] = with_table(texts[page], name, report.table())
+        text = texts.get(page) or page.read_text("utf-8")
+        texts[page] = with_table(text, name, report.table())
     return texts
 
 

@@ -14,9 +14,9 @@ import report
 import runs
 from lab import Lab
 from papers import MUON, TINY, outer, spectral
-from reproduce import PAGE
 
 PUBLISHED = Path(__file__).with_suffix(".jsonl")
+PAGE = Path(__file__).with_name("studies.md")
 FP32 = {"sync.up": "fp32", "sync.down": "fp32"}
 # One fragment trains like the parts of a fast sync, and simulates faster.
 INT4 = {"sync.up": "int4", "sync.down": "int4"}

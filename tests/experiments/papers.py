@@ -1,4 +1,4 @@
-"""The experiments. Each asks the lab for its runs and returns a table and a plot."""
+"""The experiments. Each asks the lab for its runs and returns a table, and some a plot."""
 
 import itertools
 import math
@@ -139,7 +139,7 @@ def tuned(lab: Lab, method: str = DILOCO, interval: int = 50) -> Run:
 
 
 def curves(lab: Lab, title: str, runs: dict[str, Run]) -> Panel:
-    lines = {
+    lines: dict[str, list[tuple[float, float]]] = {
         label: [(number * run.interval, loss) for number, loss in lab.result(run).curve]
         for label, run in runs.items()
     }
@@ -156,15 +156,15 @@ def traffic(result: Result) -> str:
     return f"{result.sent / 1e6:.2f} / {result.received / 1e6:.2f}"
 
 
-def against_first(lab: Lab, title: str, runs: dict[str, Run]) -> Report:
+def against_first(lab: Lab, runs: dict[str, Run]) -> Report:
     first = lab.loss(next(iter(runs.values())))
-    rows = []
+    rows: list[list[object]] = []
     for label, run in runs.items():
         result = lab.result(run)
         change = f"{result.loss / first - 1:+.2%}" if rows else ""
         rows.append([label, str(run.lr), result.loss, change, traffic(result)])
     header = ["Setting", "Inner rate", "Loss", "Change", TRAFFIC]
-    return Report(header, rows, [curves(lab, title, runs)])
+    return Report(header, rows, [])
 
 
 def seed_losses(lab: Lab, method: str, interval: int) -> list[float]:
@@ -233,23 +233,6 @@ def muon(lab: Lab) -> Report:
     return Report(header, rows, [])
 
 
-def muon_settings(lab: Lab) -> Report:
-    """Varies the derived settings of Muon, and the model that it starts from."""
-    derived = spectral(TINY).but(MUON)
-    fresh = spectral(TINY.but(rounds=32, pretrain_steps=0))
-    runs = {
-        "AdamW": spectral(TINY),
-        "Muon, derived: outer 1.1 / 0.85": derived,
-        "Muon, outer 1.1 / 0.75": derived.but(outer(1.1, 0.75)),
-        "Muon, outer 1.2 / 0.88": derived.but(outer(1.2, 0.88)),
-        "Muon, flattened": derived.but({"sync.flatten": True}),
-        "Muon, inner momentum 0.8": derived.but({"train.optimizer.betas": [0.8, 0.999]}),
-        "AdamW, 32 rounds from random weights": fresh,
-        "Muon, 32 rounds from random weights": fresh.but(MUON),
-    }
-    return Report(["Run", "Loss"], [[name, lab.loss(run)] for name, run in runs.items()], [])
-
-
 def untuned(lab: Lab) -> Report:
     """Compares the preset with `diloco` at the momentum that `dilococtl plan` recommends."""
     brief = TINY.but(rounds=32)
@@ -264,37 +247,7 @@ def untuned(lab: Lab) -> Report:
     for label, run in cases.items():
         before, after = lab.loss(run.but(LOW_MOMENTUM)), lab.loss(spectral(run))
         rows.append([label, before, after, f"{after / before - 1:+.2%}"])
-    pair = {"diloco": TINY.but(LOW_MOMENTUM, workers=2), "spectral": spectral(TINY.but(workers=2))}
-    return Report(
-        ["Run", "`diloco`", "`spectral`", "Change"], rows, [curves(lab, "2 workers", pair)]
-    )
-
-
-def intervals(lab: Lab) -> Report:
-    alone = sweep(
-        baseline(TINY),
-        (HIGH_BETA2 | decay(0.05), [0.002, 0.004]),
-        (HIGH_BETA2 | decay(0.02), [0.002, 0.004, 0.008]),
-    )
-    synchronous = sweep(
-        baseline(TINY, 8),
-        ({}, [0.004, 0.008, 0.016]),
-        (HIGH_BETA2, [0.008]),
-        (HIGH_BETA2 | decay(0.05), [0.008]),
-    )
-    runs = {
-        ALONE: min(alone, key=lab.loss),
-        SYNCHRONOUS: min(synchronous, key=lab.loss),
-        "`spectral`, H = 30": spectral(TINY).but(interval=30, rounds=213),
-        "`spectral`, H = 50": spectral(TINY),
-        "`diloco`, H = 50": TINY.but(lr=0.002),
-    }
-    worst, best = lab.loss(runs[ALONE]), lab.loss(runs[SYNCHRONOUS])
-    rows: list[list[object]] = [
-        [label, lab.loss(run), f"{(worst - lab.loss(run)) / (worst - best):.2f}"]
-        for label, run in runs.items()
-    ]
-    return Report(["Method", "Loss", "G"], rows, [curves(lab, "Tiny model", runs)])
+    return Report(["Run", "`diloco`", "`spectral`", "Change"], rows, [])
 
 
 def spectral_variants(lab: Lab) -> Report:
@@ -312,8 +265,7 @@ def spectral_variants(lab: Lab) -> Report:
     for label, (plain, varied) in cases.items():
         before, after = lab.loss(plain), lab.loss(varied)
         rows.append([label, plain.rounds, before, after, f"{after / before - 1:+.2%}"])
-    panel = curves(lab, "spectral", {"iid": whole, "Non-iid": whole.but(shards="kind")})
-    return Report(["Variant", "Outer steps", "Preset", "Variant's loss", "Change"], rows, [panel])
+    return Report(["Variant", "Outer steps", "Preset", "Variant's loss", "Change"], rows, [])
 
 
 def variant(run: Run) -> str:
@@ -330,21 +282,6 @@ def variant(run: Run) -> str:
     return ", ".join(parts) or "defaults"
 
 
-def tuning(lab: Lab) -> Report:
-    rows, panels = [], []
-    for interval, sweeps in SWEEPS.items():
-        lines: dict[str, list[tuple[float, float]]] = {}
-        for method, runs in sweeps.items():
-            for settings, group in itertools.groupby(runs, variant):
-                points = [(run.lr, lab.loss(run)) for run in group]
-                losses = ", ".join(f"{loss:.3f} at {lr}" for lr, loss in points)
-                rows.append([interval, method, settings, losses])
-                if settings == "defaults" and method != SPECTRAL:
-                    lines[method] = points
-        panels.append(Panel(f"H = {interval}", lines, "Inner learning rate", log_x=True))
-    return Report(["H", "Method", "Settings", "Loss by inner rate"], rows, panels)
-
-
 def workers(lab: Lab) -> Report:
     published = {1: "16.23", 2: "", 4: "15.23", 8: "15.08"}
     runs = {
@@ -352,12 +289,11 @@ def workers(lab: Lab) -> Report:
         "Tiny model": TINY.but(lr=0.002),
         "Tiny model, momentum 0.5": TINY.but(LOW_MOMENTUM),
     }
-    lines: dict[str, list[tuple[float, float]]] = {
-        label: [(k, lab.loss(run.but(workers=k))) for k in published] for label, run in runs.items()
-    }
-    rows = [[k, *(dict(line)[k] for line in lines.values()), published[k]] for k in published]
-    panel = Panel("Number of workers", lines, "Workers", log_x=True)
-    return Report(["Workers", *lines, "Perplexity in the paper"], rows, [panel])
+    rows: list[list[object]] = [
+        [count, *(lab.loss(run.but(workers=count)) for run in runs.values()), perplexity]
+        for count, perplexity in published.items()
+    ]
+    return Report(["Workers", *runs, "Perplexity in the paper"], rows, [])
 
 
 def shards(lab: Lab) -> Report:
@@ -383,7 +319,7 @@ def shards(lab: Lab) -> Report:
 
 def precision(lab: Lab) -> Report:
     runs = {"fp32": tuned(lab).but({"sync.up": "fp32"}), "fp16": tuned(lab)}
-    return against_first(lab, "Precision of the pseudo-gradients", runs)
+    return against_first(lab, runs)
 
 
 def pools() -> dict[str, Run]:
@@ -398,29 +334,27 @@ def pools() -> dict[str, Run]:
 
 
 def pool(lab: Lab) -> Report:
-    return against_first(lab, "A changing pool, with equal tokens", pools())
+    return against_first(lab, pools())
 
 
 def dropped(lab: Lab) -> Report:
     runs = {f"{share:.0%}": tuned(lab).but(flags={"drop": share}) for share in (0, 0.1, 0.5)}
-    return against_first(lab, "Dropped updates", runs)
+    return against_first(lab, runs)
 
 
 def momentum(lab: Lab) -> Report:
     columns = [ALONE, "Momentum 0.5", "Momentum 0.9", "0.9 with warm-up", "Averaging"]
     cases = [(32, 2, False), (32, 2, True), (32, 8, False), (32, 8, True)]
     cases += [(128, 2, True), (128, 8, False), (128, 8, True)]
-    rows, panels = [], []
+    rows = []
     for rounds, count, pretrained in cases:
         run = TINY.but(workers=count, rounds=rounds, pretrain_steps=Run.pretrain_steps * pretrained)
         runs = [baseline(run), run.but(LOW_MOMENTUM), run]
         if rounds < Run.rounds:
             runs += [run.but({"outer.schedule.warmup_rounds": 8}), run.but(AVERAGING)]
-        elif pretrained:
-            panels.append(curves(lab, f"{count} workers", dict(zip(columns, runs, strict=False))))
         losses = [*map(lab.loss, runs), *[""] * (len(columns) - len(runs))]
         rows.append([rounds, count, "pretrained" if pretrained else "random", *losses])
-    return Report(["Outer steps", "Workers", "Start", *columns], rows, panels)
+    return Report(["Outer steps", "Workers", "Start", *columns], rows, [])
 
 
 def sparse(lab: Lab) -> Report:
@@ -434,36 +368,34 @@ def sparse(lab: Lab) -> Report:
         change = f"{result.loss / dense - 1:+.2%}"
         rows.append([*case, dense, result.loss, change, traffic(result)])
     header = ["Model", "Batch", "Workers", "H", "Seed", "`diloco`", "`sparse`", "Change", TRAFFIC]
-    runs = {"diloco": cases[0], "sparse": sparsified(cases[0]), ALONE: tuned(lab, ALONE)}
-    return Report(header, rows, [curves(lab, "Sparse updates", runs)])
+    return Report(header, rows, [])
 
 
 def sparse_rate(lab: Lab) -> Report:
-    rows, panels = [], []
+    rows: list[list[object]] = []
     for rounds, count in itertools.product((32, 128), (2, 8)):
         run = TINY.but(rounds=rounds, workers=count)
         runs = {f"Outer rate {rate}": sparsified(run, rate) for rate in (3, 7)}
         rows.append([rounds, count, *map(lab.loss, runs.values())])
-        if rounds == Run.rounds:
-            panels.append(curves(lab, f"{count} workers", runs))
-    return Report(["Outer steps", "Workers", *runs], rows, panels)
+    return Report(["Outer steps", "Workers", *runs], rows, [])
 
 
-EXPERIMENTS: dict[str, Callable[[Lab], Report]] = {
+Experiments = dict[str, Callable[[Lab], Report]]
+CLAIMS: Experiments = {
     "protocol": protocol,
     "main": main_table,
-    "muon": muon,
-    "muon-settings": muon_settings,
-    "untuned": untuned,
-    "intervals": intervals,
-    "spectral": spectral_variants,
-    "tuning": tuning,
     "workers": workers,
     "shards": shards,
     "precision": precision,
     "pool": pool,
     "dropped": dropped,
+}
+SETTINGS: Experiments = {
+    "untuned": untuned,
+    "spectral": spectral_variants,
+    "muon": muon,
     "momentum": momentum,
     "sparse": sparse,
     "sparse-rate": sparse_rate,
 }
+EXPERIMENTS = CLAIMS | SETTINGS

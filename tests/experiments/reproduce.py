@@ -6,14 +6,16 @@ import importlib.util
 from pathlib import Path
 
 import corpus
-import programs
 import report
 import runs
 from lab import Lab
-from papers import EXPERIMENTS
+from papers import CLAIMS, EXPERIMENTS
 
 PUBLISHED = Path(__file__).with_name("results.jsonl")
-PAGE = Path(__file__).resolve().parents[2] / "docs/reference/experiments.md"
+
+
+def page_of(experiment: str) -> Path:
+    return Path(__file__).with_name("papers.md" if experiment in CLAIMS else "defaults.md")
 
 
 def main() -> None:
@@ -36,15 +38,16 @@ def main() -> None:
         return runs.train(run, data)
 
     lab = Lab(PUBLISHED if args.publish else args.out / PUBLISHED.name, train)
-    plots = programs.ROOT / "docs/images" if args.publish else args.out
+    plots = PUBLISHED.parent if args.publish else args.out
     for name in args.only or EXPERIMENTS:
         outcome = EXPERIMENTS[name](lab)
         print(f"## {name}\n\n{outcome.table()}", flush=True)
         if outcome.panels:
             outcome.plot(plots / f"results-{name}.svg")
         if args.publish:
-            text = report.with_table(PAGE.read_text("utf-8"), name, outcome.table())
-            PAGE.write_text(text, "utf-8")
+            page = page_of(name)
+            text = report.with_table(page.read_text("utf-8"), name, outcome.table())
+            page.write_text(text, "utf-8")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 // Gives an export the tensors of the checkpoint that its run started from. A
 // model in memory may stack, join, transpose or rename them, so a record says
-// how each is cut from the run's tensors (docs/formats.md). hf_export.cc calls
+// how each is cut from the run's tensors (see README.md). hf_export.cc calls
 // PlanExportTensors once, and then WriteExportTensors for each file.
 #ifndef COMMON_MODEL_CHECKPOINT_LAYOUT_H_
 #define COMMON_MODEL_CHECKPOINT_LAYOUT_H_

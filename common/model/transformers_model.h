@@ -1,5 +1,5 @@
 // Reads trainer.json, the attachment with which `config init` describes a model
-// for the trainer `transformers`. docs/formats.md lists its keys.
+// for the trainer `transformers`. README.md lists its keys.
 #ifndef COMMON_MODEL_TRANSFORMERS_MODEL_H_
 #define COMMON_MODEL_TRANSFORMERS_MODEL_H_
 

@@ -28,7 +28,7 @@ void ChooseRounds(const RunFile& file, const RunSizes& sizes) {
   if (sizes.min_interval > 0)
     Choose(file, "sync.min_interval", sizes.min_interval);
   // `auto` would give a long fine-tune another algorithm than its pilot, for no
-  // clear gain (docs/results.md).
+  // clear gain (tests/experiments/studies.md).
   if (!config.StartsFromRandomWeights()) Choose(file, kFlattenKey, "false");
   if (config.SharesData()) {
     // Any site may train on any of the data, so none waits for a slower one.
@@ -83,7 +83,7 @@ void ChooseInnerRate(const RunFile& file, const RunSizes& sizes) {
   RunConfig config = WithOuterStep(file.config, sizes);
   if (!config.StartsFromRandomWeights()) {
     // At the undivided rate, a fine-tune ends worse and forgets more than with
-    // plain averaging (docs/results.md).
+    // plain averaging (tests/experiments/studies.md).
     const double rate = sizes.rate / std::max(1.0, OuterGain(config));
     return Choose(file, kKey, absl::StrFormat("%.1e", rate));
   }

@@ -1,6 +1,6 @@
 // Holds the formulas for the sizes and rates of a new run. `config init` takes
 // the length, the sequence and the batch from them, and ChooseDefaults the
-// rest. docs/configuration.md compares them with published recipes.
+// rest. README.md compares them with published recipes.
 #ifndef COORDINATOR_CONFIG_RUN_SIZES_H_
 #define COORDINATOR_CONFIG_RUN_SIZES_H_
 

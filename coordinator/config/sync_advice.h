@@ -24,7 +24,7 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync, uint32_t workers,
 std::optional<SyncAdvice> SparseInstability(const RunConfig& config);
 
 // Returns the run length, in outer steps, from which momentum 0.9 is
-// recommended over 0.5. docs/results.md has the measurements.
+// recommended over 0.5. tests/experiments/defaults.md has the figures.
 uint64_t StepsForHighMomentum(uint32_t workers);
 
 // The sparse preset's outer learning rate takes the place of momentum 0.9. This

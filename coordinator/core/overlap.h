@@ -39,8 +39,8 @@ double LeasedOverlap(const State& state);
 // steps. It is what the other parts' turns leave of the overlap.
 double DelayOfParts(const OpenRound& round);
 
-// Estimates the percent of loss that such a delay costs. docs/planning.md has
-// the source of the formula.
+// Estimates the percent of loss that such a delay costs. The formula's source
+// is in coordinator/plan/README.md.
 double LossOfDelay(double delay, size_t sites);
 
 // Returns the outer momentum of a round. A late result acts like momentum

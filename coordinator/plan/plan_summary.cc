@@ -57,7 +57,7 @@ std::string LimitLine(const RunConfig& config, const PlanInput& input,
 }
 
 // Returns the share of a fleet's tokens that one site alone needs for the same
-// loss. docs/planning.md has the sources of the figures.
+// loss. README.md has the sources of the figures.
 double WorthOfTokens(double interval, double delay, uint32_t workers) {
   const double loss_percent =
       std::pow(interval / 30, 0.78) * std::log2(workers) / 3 +

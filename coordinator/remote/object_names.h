@@ -1,4 +1,4 @@
-// The keys of a run's objects. docs/formats.md lists them.
+// The keys of a run's objects. docs/formats.md and README.md list them.
 #ifndef COORDINATOR_REMOTE_OBJECT_NAMES_H_
 #define COORDINATOR_REMOTE_OBJECT_NAMES_H_
 

@@ -35,7 +35,7 @@ class Settings:
 
 
 def outer_momentum(sync: str, workers: int, rounds: int) -> float:
-    """Returns 0.9 only where it beats 0.5 at the same inner learning rate (docs/results.md)."""
+    """Returns 0.9 only where it beats 0.5 at the same rate (see tests/experiments/defaults.md)."""
     return 0.9 if sync == "diloco" and workers >= 8 and rounds >= 100 else 0.5
 
 

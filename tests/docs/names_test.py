@@ -39,7 +39,7 @@ class Names(unittest.TestCase):
     def test_every_health_finding(self) -> None:
         header = (ROOT / "coordinator/runtime/health.h").read_text()
         (kinds,) = re.findall(r"kNames\[\] = \{([^}]*)", header)
-        page = (ROOT / "docs/reference/health.md").read_text("utf-8")
+        page = (ROOT / "docs/monitoring.md").read_text("utf-8")
         self.assertCountEqual(re.findall(r"(?m)^\| `(\w+)` ", page), re.findall(r"\w+", kinds))
 
 

@@ -59,7 +59,7 @@ def holds_the_newest_version(status):
 
 
 def saved_state(cluster):
-    """The newest checkpoint's number and buffers, read as docs/formats.md describes them."""
+    """The newest checkpoint's number and buffers, see worker/update/README.md."""
     path = max(Path(cluster.path("scratch-0")).glob("*.ckpt"))
     with path.open("rb") as file:
         header = json.loads(file.read(struct.unpack("<12xI", file.read(16))[0]))

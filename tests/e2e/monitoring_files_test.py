@@ -65,7 +65,7 @@ class MonitoringFiles(unittest.TestCase):
         url = services["grafana"]["environment"]["PROMETHEUS_URL"]
         flag = url.replace("http://", "--web.listen-address=")
         self.assertIn(flag, services["prometheus"]["command"])
-        self.assertIn(flag, (ROOT / "docs/multi-machine.md").read_text())
+        self.assertIn(flag, (ROOT / "docs/quickstart.md").read_text())
 
     def test_compose_mounts_the_dashboards_where_grafana_looks(self):
         mounts = {}

@@ -1,4 +1,4 @@
-"""Messages use the manual's words, not the names of the code (see docs/concepts.md)."""
+"""Messages use the manual's words, not the names of the code (see ARCHITECTURE.md)."""
 
 import re
 import unittest

@@ -1,5 +1,5 @@
 // Keeps the largest values of each chunk of 4,096, as in SparseLoCo (arXiv
-// 2508.15706). Callers use it through codec.h, and docs/formats.md describes
+// 2508.15706). Callers use it through codec.h, and README.md describes
 // the format.
 //
 // Indices are Elias-Fano coded. That costs 7 bits where a plain index costs 12,

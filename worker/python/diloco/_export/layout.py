@@ -2,7 +2,7 @@
 
 A transformers model has other tensors in memory than on disk, such as one stack for all experts.
 `write_initial` attaches the result of `layout_record`, the coordinator follows it in each export,
-and `load_export` undoes it with `run_tensors`. docs/formats.md describes the record.
+and `load_export` undoes it with `run_tensors`. See common/model/README.md for the record.
 """
 
 import json

@@ -44,7 +44,7 @@ class Router(TypedDict):
 
 
 class Description(TypedDict):
-    """The content of trainer.json, which docs/formats.md explains."""
+    """The content of trainer.json, which common/model/README.md explains."""
 
     format: int
     transformers: str

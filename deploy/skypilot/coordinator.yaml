@@ -3,9 +3,9 @@
 name: diloco-coordinator
 
 resources:
-  # These suit 1 B parameters. `dilococtl plan` estimates them for your run.
+  # These suit 1 B parameters at eight sites. `dilococtl plan` estimates them for your run.
   cpus: 4+
-  memory: 16+
+  memory: 32+
   disk_size: 320
   ports: 7600
 

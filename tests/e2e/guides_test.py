@@ -38,7 +38,7 @@ class Guides(guide.Case):
         return {name: NAME}
 
     def test_operations_and_monitoring(self):
-        change, prune, salvage = blocks("sh", guide.page("docs/operations.md"))
+        change, prune, salvage = blocks("sh", guide.page("docs/operations.md"))[:3]
         back_up = blocks("sh", guide.page("docs/recovery.md"))[0]
         # The page's other blocks start ssh and Docker.
         (reports,) = (b for b in blocks("sh", guide.page("docs/monitoring.md")) if "dilococtl" in b)
@@ -65,7 +65,7 @@ class Guides(guide.Case):
         self.shell("dilococtl verify state\ndilococtl verify state-salvaged", self.dir)
 
     def test_simulation(self):
-        (command,) = blocks("sh", guide.page("docs/simulation.md"))
+        (command,) = blocks("sh", guide.page("docs/planning.md"))
         guide.write_corpus(self.dir / "corpus.txt")
         self.cluster.settings["data"]["text"] = "corpus.txt"
         self.cluster.settings["eval"] = {"tokens": 1000}
@@ -77,7 +77,7 @@ class Guides(guide.Case):
     def test_several_machines_with_a_model_and_text_on_the_hub(self):
         changes = {**self.publish(MODEL), "HuggingFaceFW/fineweb": NAME, "4B": "20480"}
         changes[" --from-scratch"] = ""  # readme_test.py pretrains.
-        page = guide.page("docs/multi-machine.md")
+        page = guide.several_machines(guide.page("docs/quickstart.md"))
         home = self.follow_several_machines(self.cluster, page, changes, "--ranks 2")
         losses = [
             self.shell(f"diloco-worker eval --model {model} --data state/*/text/valid.npy", home)
@@ -88,7 +88,7 @@ class Guides(guide.Case):
 
     @harness.long
     def test_quickstart(self):
-        starts, extend = blocks("sh", guide.page("docs/quickstart.md"))
+        starts, extend = blocks("sh", guide.one_machine(guide.page("docs/quickstart.md")))
         hub = self.publish(MODEL + "-Instruct")
         # The page's other starts are those of readme_test.py and quickstart_test.py.
         (start,) = (line for line in starts.splitlines() if "--hf" in line)

@@ -47,7 +47,7 @@ class Recipes(guide.Case):
         for machine in ("coordinator", "site-a", "site-b"):
             os.mkdir(self.cluster.path(machine))
         self.write("coordinator/corpus.txt", "Ge1:1-Ge9:29")
-        init = guide.blocks("sh", guide.page("docs/multi-machine.md"))[-1]
+        init = guide.blocks("sh", guide.several_machines(guide.page("docs/quickstart.md")))[-1]
         small = {**TEXT, "HuggingFaceTB/SmolLM2-135M": "tiny", "4B": "20480"}
         self.operate(self.replaced(init, small))
 

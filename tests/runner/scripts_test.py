@@ -152,9 +152,9 @@ class Checkout(unittest.TestCase):
             ("e2e/crash_test", "tests/e2e/harness.py", "README.md"),
             ("e2e/export_test", "coordinator/CMakeLists.txt", "README.md"),
             ("e2e/readme_test", "README.md", "docs/results.md"),
-            ("deploy/packages_test", "docs/multi-machine.md", "CHANGELOG.md"),
+            ("deploy/packages_test", "docs/quickstart.md", "CHANGELOG.md"),
             ("python/package_test", "docs/reference/python.md", "docs/python.md"),
-            ("python/sft_test", "docs/fine-tuning.md", "docs/multi-machine.md"),
+            ("python/sft_test", "docs/fine-tuning.md", "docs/quickstart.md"),
         ):
             with self.subTest(script):
                 test = Test("a", "default", ["python3", f"tests/{script}.py"], {})

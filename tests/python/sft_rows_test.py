@@ -51,6 +51,11 @@ class Rows(Case):
     def texts(self, rows: Any) -> list[str]:
         return [bytes(row["input_ids"]).decode() for row in rows]
 
+    def test_the_settings_file_may_follow_an_equals_sign(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a")] * 8)
+        Path("a=b.yaml").write_text("dataset_name: rows.jsonl\nlearning_rate: 0.125\n")
+        self.assertEqual(self.prepared("--config=a=b.yaml").args.learning_rate, 0.125)
+
     def test_a_text_gives_the_same_rows_however_it_is_saved(self) -> None:
         windows = "\ufeff" + BOOK.replace("\n", "\r\n")
         files = {

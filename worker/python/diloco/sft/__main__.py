@@ -135,6 +135,12 @@ def _parse(parser: Any, flags: list[str]) -> list[Any]:
         warnings.filterwarnings("ignore", "CUDA initialization")
     if not torch.accelerator.is_available():
         parser.set_defaults(use_cpu=not old_driver, bf16=False)
+    # TRL takes every flag with an equals sign, except this one.
+    flags = [
+        word
+        for flag in flags
+        for word in (flag.split("=", 1) if flag.startswith("--config=") else [flag])
+    ]
     try:
         script, args, *others, in_file, in_flags = parser.parse_args_and_config(
             flags, return_remaining_strings=True, separate_remaining_strings=True

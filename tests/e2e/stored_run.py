@@ -1,6 +1,7 @@
 """Starts the programs on a stored run of tests/golden/runs."""
 
 import json
+import os
 import re
 import shutil
 import struct
@@ -143,6 +144,30 @@ class StockModelRun(StoredRun):
         return json.loads(table.splitlines()[-1])["loss"]
 
 
+class PrivateTextRun(StoredRun):
+    """Each site trains on a text of its own, and validates on a part of it."""
+
+    def start_worker(self, number):
+        return super().start_worker(number, flags=["--text", f"own-{number}.txt"])
+
+
+class SftRun(StockModelRun):
+    """A run of `diloco.sft`, whose packages must be on PYTHONPATH."""
+
+    def start_worker(self, number):
+        flags = ["--config=sft.yaml", f"--dataset_name=rows-{number}.jsonl"]
+        env = {
+            "PYTHONPATH": f"{ENV['PYTHONPATH']}:{os.environ['PYTHONPATH']}",
+            "HF_DATASETS_CACHE": self.path("cache"),
+            "DILOCO_COORDINATOR": f"127.0.0.1:{self.port}",
+            "DILOCO_NAME": f"worker-{number}",
+            "DILOCO_SCRATCH": f"scratch-{number}",
+        }
+        command = [sys.executable, "-m", "diloco.sft", *flags, f"--output_dir=model-{number}"]
+        self.workers[number] = self.start_program(command, f"worker-{number}", ENV | env)
+        return self.workers[number]
+
+
 class BucketRun(StoredRun):
     """A store run. `objects` or `objects.zip` is put into a new server, and `state` is empty."""
 
@@ -205,6 +230,8 @@ KINDS = {
     "fast_store": BucketRun,
     "transformers": StockModelRun,
     "pretrained": StockModelRun,
+    "sites": PrivateTextRun,
+    "sft": SftRun,
 }
 
 

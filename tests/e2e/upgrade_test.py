@@ -177,6 +177,29 @@ class Upgrade(unittest.TestCase):
         # An odd number of steps is left here too.
         self.resume_automatic_run(RUNS / "71276538/init", extra_tokens=64)
 
+    def test_the_file_of_config_init_of_release_0_10_0(self):
+        self.resume_automatic_run(RUNS / "67feca20/init")
+
+    def test_a_run_of_the_trainer_transformers_of_release_0_10_0(self):
+        self.resume(RUNS / "67feca20/transformers")
+
+    def test_the_sites_own_losses_are_kept_and_continue(self):
+        source = RUNS / "67feca20/sites"
+        with open_run(source) as run:
+            run.start_coordinator()
+            stored = run.records("site_evaluated")
+            self.assertEqual({record["worker"] for record in stored}, {"worker-0", "worker-1"})
+            before = {row["name"]: row["validation"] for row in run.status()["workers"]}
+            for number in range(run.count):
+                run.start_worker(number)
+            run.finish()
+            self.assertEqual(run.records("site_evaluated")[: len(stored)], stored)
+            for row in run.status()["workers"]:
+                was, now = before[row["name"]], row["validation"]
+                self.assertEqual(now["first"], was["first"])
+                self.assertLess(now["newest"]["loss"], was["newest"]["loss"])
+        self.resume(source)
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", "--json", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

@@ -19,6 +19,7 @@ from support import Run, harness
 from diloco.sft import __main__ as sft
 
 import guide
+import stored_run
 import transformers
 import yaml
 from accelerate import FullyShardedDataParallelPlugin
@@ -110,6 +111,22 @@ class Sft(Case):
             ask = transformers.pipeline("text-generation", model, tokenizer=tokenizer)
             (reply,) = ask(chat(question)["messages"], do_sample=False, max_new_tokens=20)
             self.assertEqual(reply["generated_text"][-1]["content"], answer)
+
+    def test_a_stored_run_resumes(self) -> None:
+        source = stored_run.RUNS / "67feca20/sft"
+        expected = json.loads((source / "expected.json").read_text())
+        with stored_run.open_run(source) as run:
+            run.start_coordinator()
+            digests = [fragment["digest"] for fragment in run.status()["rounds"]]
+            self.assertEqual(digests, expected["stored_digests"])
+            rows = {joined["data_digest"] for joined in run.records("worker_joined")}
+            self.assertEqual(len(rows), 2)
+            sites = [run.start_worker(number) for number in range(run.count)]
+            run.finish()
+            for site in sites:
+                self.assertRegex(site.log(), "resumed at .* the place in the data")
+            self.assertEqual({one["data_digest"] for one in run.records("worker_joined")}, rows)
+            self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
 
     def test_each_family_in_full_and_with_lora(self) -> None:
         def command(run: Run, machine: str, line: str, token: str = "") -> None:

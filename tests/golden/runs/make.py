@@ -7,9 +7,10 @@ Each release gets a new directory NAME. Never rewrite one with newer programs. R
 the runs. `tensors` and `fast_tensors` need torch, and use the `diloco` package of this checkout
 unless PYTHONPATH has another. `init` has the file that the release's `config init --text` writes.
 It stops in the middle of a sync, as do the runs whose names begin with `fast`. The other
-runs name the values of tests/e2e/paper_settings.py.
+runs name the values of tests/e2e/paper_settings.py. `sft` needs .deps/frameworks on PYTHONPATH.
 """
 
+import contextlib
 import gzip
 import json
 import os
@@ -112,6 +113,18 @@ TRANSFORMERS = (
     .replace("{lr:", "{name: muon, lr:")
     .replace("76800", "7680")
 ) + DILOCO.replace("interval: 100", "interval: 10")
+SITES = RUN_FILE + DILOCO + "eval: {every: 1 round, tokens: 256}\n"
+SFT = TENSORS.replace("76800, batch_tokens: 64", "60 steps, batch_tokens: 4").replace(
+    "interval: 100", "interval: 10, weight: reported"
+)
+SFT_RECIPE = """\
+model_name_or_path: base
+use_peft: true
+learning_rate: 1.0e-2
+per_device_train_batch_size: 4
+max_steps: 60
+bf16: false
+"""
 SLOW_RATE = 4000  # Bytes a second.
 INIT_FLAGS = ("--text=data/genesis.txt", "--tokens=76800", "--seq-len=32", "--batch-tokens=64")
 INIT_CHANGE = {
@@ -203,10 +216,42 @@ def write_pretrained_initial_file(out):
         shutil.copy(run.path("run.initial.safetensors"), out)
 
 
+def write_own_texts(out):
+    verses = (out.parent / "data/genesis.txt").read_text().splitlines()
+    for number in range(2):
+        (out / f"own-{number}.txt").write_text("\n".join(verses[number::2]))
+
+
+def write_fine_tune(out):
+    """Has `diloco.sft init` plan a LoRA run of a tiny model, for sites of unequal size."""
+    sys.path.append(str(Path(harness.ROOT, "tests/python")))
+    import sft_support
+
+    sft_support.tiny(out / "base")
+    (out / "sft.yaml").write_text(SFT_RECIPE)
+    for number, count in enumerate((12, 36)):
+        rows = [sft_support.chat(f"{number}+{row}", str(number + row)) for row in range(count)]
+        sft_support.write_rows(out / f"rows-{number}.jsonl", rows)
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+        shutil.copytree(out / "base", "base")
+        shutil.copy(out / "sft.yaml", ".")
+        flags = ["--config=sft.yaml", "--sites=2", "--examples=48"]
+        assert sft_support.sft.main(["init", *flags]) == 0
+        shutil.copy("initial.safetensors", out)
+
+
 def stop_gracefully(run):
     # With the coordinator gone, the workers keep their steps and do not leave the run.
     for process in (run.coordinator, *run.workers.values()):
         assert process.terminate() == 0, process.log()
+
+
+def stop_fine_tune(run):
+    """A site of `diloco.sft` succeeds only if the run has finished."""
+    assert run.coordinator.terminate() == 0, run.coordinator.log()
+    for worker in run.workers.values():
+        worker.terminate()
+        assert "start it again to resume" in worker.log(), worker.log()
 
 
 def kill_with_updates_pending(run):
@@ -380,7 +425,7 @@ def train_three_rounds(run, out):
 def store(out, run_file, worker_file, interrupt):
     out.mkdir()
     (out / "run.yaml").write_text(run_file)
-    for number in range(2):
+    for number in range(2 if worker_file else 0):
         (out / f"worker-{number}.yaml").write_text(worker_file.format(number=number))
     fast = out.name.startswith(("fast", "init"))
     if out.name.endswith("tensors"):
@@ -389,6 +434,10 @@ def store(out, run_file, worker_file, interrupt):
         write_initial_file(out)
     if out.name == "pretrained":
         write_pretrained_initial_file(out)
+    if out.name == "sites":
+        write_own_texts(out)
+    if out.name == "sft":
+        write_fine_tune(out)
     with open_run(out) as run:
         if fast:
             first_run.check(run, "int2" if out.name == "fast_two_bits" else "int4")
@@ -398,11 +447,11 @@ def store(out, run_file, worker_file, interrupt):
         for path in Path(run.dir).iterdir():
             if path.name == "objects.zip":
                 shutil.copy(path, out)
-            elif path.is_dir() and path.name != "data":
+            elif path.is_dir() and path.name.startswith(("state", "scratch", "authority", "revoked")):
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)
-    if fast or out.name in ("transformers", "pretrained"):
+    if fast or out.name in ("transformers", "pretrained", "sites", "sft"):
         compress_directories(out)
     # Record how the release itself resumes the run.
     with open_run(out) as run:
@@ -442,6 +491,8 @@ def main():
         "fast_two_bits": (FAST_TWO_BITS, OWN_SHARD, stop_in_mid_sync),
         "transformers": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
         "pretrained": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
+        "sites": (SITES, WITHOUT_DATA, stop_gracefully),
+        "sft": (SFT, "", stop_fine_tune),
         "init": (None, WITHOUT_DATA, stop_amid_spread_snapshots),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):

@@ -125,6 +125,7 @@ per_device_train_batch_size: 4
 max_steps: 60
 bf16: false
 """
+STORED_DIRECTORIES = ("state", "scratch", "authority", "revoked")
 SLOW_RATE = 4000  # Bytes a second.
 INIT_FLAGS = ("--text=data/genesis.txt", "--tokens=76800", "--seq-len=32", "--batch-tokens=64")
 INIT_CHANGE = {
@@ -447,7 +448,7 @@ def store(out, run_file, worker_file, interrupt):
         for path in Path(run.dir).iterdir():
             if path.name == "objects.zip":
                 shutil.copy(path, out)
-            elif path.is_dir() and path.name.startswith(("state", "scratch", "authority", "revoked")):
+            elif path.is_dir() and path.name.startswith(STORED_DIRECTORIES):
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)

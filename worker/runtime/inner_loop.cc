@@ -25,6 +25,14 @@ constexpr absl::Duration kLongestTiming = absl::Seconds(10);
 // Only a round that lasts longer than this has further lines in the log.
 constexpr absl::Duration kLongestSilence = absl::Minutes(30);
 
+// Returns whether the view is of a fork that has just continued its trunk.
+bool BeganWithTokens(const RunView& view) {
+  return view.folded_tokens > 0 &&
+         std::ranges::all_of(view.fragments, [](const FragmentView& of) {
+           return of.version == 0;
+         });
+}
+
 absl::Status ResetOptimizer(Trainer& trainer) {
   trainer.set_optimizer_steps(0);
   return trainer.ExportState([&](absl::string_view name, const Values& values) {
@@ -146,8 +154,13 @@ absl::Status InnerSteps::TrainStep(
       s_.local.progress, ProgressOfNextStep(s_.local), pace, leased);
   const double progress = ShareOfSchedule(reached);
   double lr = LearningRate(train, progress);
+  const uint32_t ramp = s_.joined.settings.join_ramp_steps;
+  // At the start of a run no optimiser is warm, so none needs a ramp. The first
+  // step decides, because a slow site may wait for rounds after its download.
+  if (ramp_left_ == ramp && ThetaVersion(s_.local) == 0 &&
+      !BeganWithTokens(view))
+    ramp_left_ = 0;
   if (ramp_left_ > 0) {
-    const uint32_t ramp = s_.joined.settings.join_ramp_steps;
     lr *= JoinRamp(ramp - ramp_left_, ramp);
     --ramp_left_;
   }

@@ -1,5 +1,6 @@
 // Workers of unequal speed and workers that come in mid-round, whole runs.
 
+#include <algorithm>
 #include <regex>
 #include <set>
 #include <string>
@@ -17,6 +18,29 @@ const RoundMember* MemberOf(const RoundClosed& closed,
     if (member.worker == worker) return &member;
   }
   return nullptr;
+}
+
+TEST_CASE("a worker that has version 0 but first trains later ramps up") {
+  Fixture fixture(1);
+  fixture.MakeLong();
+  fixture.policy.join_probe = true;
+  fixture.settings.join_ramp_steps = 10;
+  using Steps = std::vector<std::pair<double, int64_t>>;
+  Steps quick, slow;
+  const auto first_rate = [](const Steps& steps) {
+    // The steps that only measure the speed have the rate 0.
+    const auto found = std::ranges::find_if(
+        steps, [](const auto& step) { return step.first > 0; });
+    return found == steps.end() ? 0 : found->first;
+  };
+  VirtualRun run(fixture);
+  run.AddWorker(0, absl::Milliseconds(200),
+                [&](FakeTrainer& trainer) { trainer.LogSteps(&quick); });
+  run.AddWorker(1, absl::Seconds(1),
+                [&](FakeTrainer& trainer) { trainer.LogSteps(&slow); });
+  run.Until([&] { return first_rate(slow) > 0; });
+  CHECK(first_rate(quick) == fixture.settings.train.lr);
+  CHECK(first_rate(slow) == fixture.settings.train.lr * 0.1);
 }
 
 TEST_CASE("C6.3 one slow worker among four holds nobody and is not lost") {

@@ -32,14 +32,17 @@ std::string CredentialsDir(const Invocation& invocation) {
   if (invocation.Has("credentials")) return invocation.Get("credentials");
   if (variable != nullptr) return variable;
   // The run in this directory is meant, unless another address is given.
-  constexpr char kOwn[] = "state/operator";
-  const absl::StatusOr<Credentials> own = LoadCredentials(kOwn);
+  const std::optional<NearbyRun> run = FindNearbyRun(".");
+  const std::string dir = run.has_value() && HasCredentials(run->credentials)
+                              ? run->credentials
+                              : "state/operator";
+  const absl::StatusOr<Credentials> own = LoadCredentials(dir);
   if (!own.ok()) return "";
   const std::string& given = invocation.coordinator;
   const bool is_own = given == own->coordinator ||
                       (IsLoopback(given) && IsLoopback(own->coordinator) &&
                        PortOfAddress(given) == PortOfAddress(own->coordinator));
-  return is_own || !invocation.Has("coordinator") ? kOwn : "";
+  return is_own || !invocation.Has("coordinator") ? dir : "";
 }
 
 template <typename Request, typename Response>

@@ -384,6 +384,14 @@ class Security(unittest.TestCase):
             cluster.join(1, cluster.invite("b"))
             cluster.finish()
 
+    def test_the_operators_credentials_are_found_in_any_state_directory(self):
+        with SecureCluster(change={"state": {"dir": "disk/kept"}}) as cluster:
+            cluster.operator = cluster.path("disk/kept/operator")
+            cluster.start_coordinator()
+            status = [harness.CTL, "status", "--coordinator", f"127.0.0.1:{cluster.port}"]
+            done = harness.run(status, cwd=cluster.dir)
+            self.assertEqual(done.returncode, 0, done.stderr)
+
     def test_a_renewed_server_certificate_needs_no_restart(self):
         files = {"tls": "files", "ca": "ca.crt", "ca_key": "ca.key", "hosts": ["127.0.0.1"]}
         with SecureCluster({**files, "certificate": "s.crt", "key": "s.key"}) as cluster:

@@ -29,6 +29,14 @@ std::string Grouped(uint64_t number) {
   return text;
 }
 
+bool HasSetting(const v1::ExportDescription& description, absl::string_view key,
+                absl::string_view value) {
+  return std::ranges::any_of(
+      description.settings(), [&](const v1::SettingValue& setting) {
+        return setting.key() == key && setting.value() == value;
+      });
+}
+
 std::string WorkersText(const v1::ExportDescription& description) {
   double total = 0;
   for (const v1::ExportWorker& worker : description.workers()) {
@@ -44,7 +52,11 @@ std::string WorkersText(const v1::ExportDescription& description) {
         "%s %.0f %%", Printable(worker.name()),
         100 * static_cast<double>(worker.tokens()) / std::max(total, 1.0)));
   }
-  return absl::StrCat(description.workers_size(), "; of the tokens ",
+  // Sites that report their weight have batches of their own, but the run
+  // counts the same tokens for each of their steps.
+  const bool own_batches = HasSetting(description, "sync.weight", "reported");
+  return absl::StrCat(description.workers_size(),
+                      own_batches ? "; of the steps " : "; of the tokens ",
                       absl::StrJoin(names, ", "));
 }
 

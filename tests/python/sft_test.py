@@ -359,6 +359,8 @@ class Sft(Case):
                 self.assertIn(command, run.ctl("invite", "another").stderr)
                 run.export(out="out")
                 self.assertNotIn(sft.PLAN_FILE, os.listdir(run.path("out")))
+                card = Path(run.path("out/README.md")).read_text()
+                self.assertIn("3; of the tokens" if init else "3; of the steps", card)
 
     def test_a_run_without_a_plan_keeps_the_recipes_batch(self) -> None:
         flags = f"--model_name_or_path {tiny(self.home.path('base'))} --max_steps 2"

@@ -221,10 +221,10 @@ std::string PresetText(const RunConfig& config) {
       : config.sync.flatten ? ", in which each worker flattens its update"
                             : ", without flattening",
       other.empty()
-          ? ", as it is"
+          ? ", with no key changed"
           : absl::StrCat(config.sync.fast_transfer && !row.adapts
                              ? "; with sync.transfer fast, the run has "
-                             : "; the file has ",
+                             : "; the run has ",
                          absl::StrJoin(other, ", ")));
 }
 

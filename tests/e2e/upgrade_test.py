@@ -197,7 +197,7 @@ class Upgrade(unittest.TestCase):
             for row in run.status()["workers"]:
                 was, now = before[row["name"]], row["validation"]
                 self.assertEqual(now["first"], was["first"])
-                self.assertLess(now["newest"]["loss"], was["newest"]["loss"])
+                self.assertLess(now["newest"], was["newest"])
         self.resume(source)
 
     def test_partial_steps_and_last_calls_replay(self):

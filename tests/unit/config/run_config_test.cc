@@ -61,9 +61,10 @@ TEST_CASE("presets set defaults that keys override") {
   CHECK(c.outer.lr == 1.0);
   CHECK(c.outer.momentum == 0.0);
   CHECK(MakePolicy(c).step.optimizer == "heavy_ball");
-  CHECK(PresetText(c) ==
-        absl::StrCat("preset fedavg (", RowOf(Preset::kFedavg).source, ": ",
-                     RowOf(Preset::kFedavg).published, "), as it is"));
+  CHECK(PresetText(c) == absl::StrCat("preset fedavg (",
+                                      RowOf(Preset::kFedavg).source, ": ",
+                                      RowOf(Preset::kFedavg).published,
+                                      "), with no key changed"));
   c = Good(absl::StrCat(kRunBase,
                         "sync: {preset: fedavg, interval: 7, up: fp32}\n",
                         "outer: {lr: 0.5}\n"));
@@ -72,12 +73,12 @@ TEST_CASE("presets set defaults that keys override") {
   CHECK(c.outer.lr == 0.5);
   CHECK(absl::EndsWith(
       PresetText(c),
-      "; the file has sync.interval 7 instead of 100, sync.up fp32 instead of "
+      "; the run has sync.interval 7 instead of 100, sync.up fp32 instead of "
       "fp16, outer.lr 0.5 instead of 1"));
   c = Good(absl::StrCat(
       kRunBase, "sync: {preset: decoupled, fragments: 8, quorum: 50%}\n"));
   CHECK(absl::EndsWith(PresetText(c),
-                       "; the file has sync.fragments 8 instead of 24, "
+                       "; the run has sync.fragments 8 instead of 24, "
                        "sync.quorum 50% instead of 1"));
   // The rule sgd has no momentum, whatever the preset says.
   c = Good(absl::StrCat(kRunBase, "outer: {rule: sgd}\n"));

@@ -31,7 +31,7 @@ RESUME = "tests/run --resume"
 HARMLESS = {
     "deploy/conda/setup": {"LICENSE.md"},
     "deploy/prometheus/prometheus.yml": {"docs*"},
-    "pyproject.toml": {"*README.md"},
+    "pyproject.toml": {"README.md"},
     "tests/CMakeLists.txt": {"docs*"},
     "tests/docs/CMakeLists.txt": {"docs*"},
     "tests/e2e/alerts_test.yml": {"docs*"},

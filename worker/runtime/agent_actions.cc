@@ -32,6 +32,14 @@ bool EndsSync(const AgentSession& session, uint32_t applied, uint64_t round) {
       [round](const HeldFragment& held) { return held.window.round == round; });
 }
 
+// Returns whether the view is of a fork that has just continued its trunk.
+bool BeganWithTokens(const RunView& view) {
+  return view.folded_tokens > 0 &&
+         std::ranges::all_of(view.fragments, [](const FragmentView& of) {
+           return of.version == 0;
+         });
+}
+
 }  // namespace
 
 absl::Status Agent::Perform(const Action& action, const RunView& view) {
@@ -167,7 +175,10 @@ absl::Status Agent::Pull(const Action& action, const RunView& view) {
   if (s_.local.fragments[action.fragment].version.has_value())
     Alarm(action.fragment, action.version, action.reason);
   s_.Report("downloading");
-  return inbox_.Pull(action.fragment, view);
+  RETURN_IF_ERROR(inbox_.Pull(action.fragment, view));
+  // At the start of a run no optimiser is warm, so none needs a ramp.
+  if (action.version == 0 && !BeganWithTokens(view)) steps_.set_ramp_left(0);
+  return absl::OkStatus();
 }
 
 absl::Status Agent::Probe(const RunView& view) {

@@ -25,14 +25,6 @@ constexpr absl::Duration kLongestTiming = absl::Seconds(10);
 // Only a round that lasts longer than this has further lines in the log.
 constexpr absl::Duration kLongestSilence = absl::Minutes(30);
 
-// Returns whether the view is of a fork that has just continued its trunk.
-bool BeganWithTokens(const RunView& view) {
-  return view.folded_tokens > 0 &&
-         std::ranges::all_of(view.fragments, [](const FragmentView& of) {
-           return of.version == 0;
-         });
-}
-
 absl::Status ResetOptimizer(Trainer& trainer) {
   trainer.set_optimizer_steps(0);
   return trainer.ExportState([&](absl::string_view name, const Values& values) {
@@ -155,11 +147,10 @@ absl::Status InnerSteps::TrainStep(
   const double progress = ShareOfSchedule(reached);
   double lr = LearningRate(train, progress);
   const uint32_t ramp = s_.joined.settings.join_ramp_steps;
-  // At the start of a run no optimiser is warm, so none needs a ramp. The first
-  // step decides, because a slow site may wait for rounds after its download.
-  if (ramp_left_ == ramp && ThetaVersion(s_.local) == 0 &&
-      !BeganWithTokens(view))
-    ramp_left_ = 0;
+  // A slow site may download the initial model and first train rounds later.
+  // The others' optimisers are warm by then.
+  if (s_.progress.inner_steps == 0 && ThetaVersion(s_.local) > 0)
+    ramp_left_ = ramp;
   if (ramp_left_ > 0) {
     lr *= JoinRamp(ramp - ramp_left_, ramp);
     --ramp_left_;

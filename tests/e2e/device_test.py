@@ -71,16 +71,20 @@ class OnTheGpu(unittest.TestCase):
 
     @harness.long
     def test_bf16_ends_within_one_percent_of_fp32(self):
-        losses = []
-        for precision in ("fp32", "bf16"):
-            flags = ["--device=cuda", "--steps=200", "--warmup-steps=20", "--precision", precision]
-            done = train_local(GPU_WORKER, *flags, env=GPU_ENV)
-            self.assertEqual(done.returncode, 0, done.stderr)
-            losses.append(json.loads(done.stdout)["eval_loss"])
-        print("evaluation loss in fp32 and bf16:", losses)
-        self.assertLess(losses[0], 2.5)
-        self.assertNotEqual(losses[0], losses[1])
-        self.assertAlmostEqual(losses[1] / losses[0], 1, delta=0.01)
+        # With a tied head, so narrow a model stays at the loss of the bytes' frequencies for a time
+        # that any rounding changes. Its final loss then moves by up to 9% with 0.1% of the rate.
+        flags = ["--device=cuda", "--steps=200", "--warmup-steps=20", "--tied=false"]
+        for seed in (1, 2, 3):
+            losses = []
+            for precision in ("fp32", "bf16"):
+                case = f"--seed={seed}", f"--precision={precision}"
+                done = train_local(GPU_WORKER, *flags, *case, env=GPU_ENV)
+                self.assertEqual(done.returncode, 0, done.stderr)
+                losses.append(json.loads(done.stdout)["eval_loss"])
+            print(f"evaluation loss in fp32 and bf16 with seed {seed}:", losses)
+            self.assertLess(losses[0], 2.5)
+            self.assertNotEqual(losses[0], losses[1])
+            self.assertAlmostEqual(losses[1] / losses[0], 1, delta=0.01)
 
     @harness.long
     def test_doctor_tests_every_fast_operation(self):

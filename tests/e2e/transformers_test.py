@@ -185,8 +185,8 @@ class Pretraining(unittest.TestCase):
         config.write_text(json.dumps(json.loads(config.read_text()) | longer))
         run.write("books.txt", Path(run.text).read_bytes().upper())
 
-        def operate(line):
-            done = harness.run([harness.CTL, *line.split()[1:]], cwd=run.dir, env=os.environ | ENV)
+        def operate(script):
+            done = harness.run(["bash", "-ec", script], cwd=run.dir, env=os.environ | ENV)
             self.assertEqual(done.returncode, 0, done.stderr)
 
         operate(guide.blocks("sh", recipe)[0])

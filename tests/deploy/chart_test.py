@@ -268,7 +268,8 @@ class Chart(ContainerCase):
 
     def test_workers_alone_take_the_address_from_their_token(self):
         objects = self.render("coordinator.enabled=false", "monitoring.dashboards=false")
-        self.assertEqual(set(objects), {"ConfigMap/a-worker", "StatefulSet/a-worker"})
+        kinds = "ConfigMap", "NetworkPolicy", "StatefulSet"
+        self.assertEqual(set(objects), {f"{kind}/a-worker" for kind in kinds})
         self.assertNotIn("DILOCO_COORDINATOR", json.dumps(objects))
 
     def test_workers_need_no_volume_for_the_text_of_the_run(self) -> None:

@@ -93,8 +93,8 @@ class Case(unittest.TestCase):
             text = text.replace(old, new)
         return text
 
-    def shell(self, script, directory):
-        done = harness.run(["bash", "-ec", script], cwd=directory, env=os.environ | ENV)
+    def shell(self, script, directory, env=ENV):
+        done = harness.run(["bash", "-ec", script], cwd=directory, env=os.environ | env)
         self.assertEqual(done.returncode, 0, script + done.stdout + done.stderr)
         return done.stdout
 

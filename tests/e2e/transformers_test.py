@@ -38,7 +38,7 @@ def round_of(status):
     return int(status["rounds"][0].get("version", 0))
 
 
-class Pretraining(unittest.TestCase):
+class Pretraining(guide.Case):
     def pretrain(self, family, tokens, *flags):
         """Two unequal sites train the untouched file. One and the coordinator are killed."""
         run = self.enterContext(TransformersRun(family))
@@ -185,15 +185,12 @@ class Pretraining(unittest.TestCase):
         config.write_text(json.dumps(json.loads(config.read_text()) | longer))
         run.write("books.txt", Path(run.text).read_bytes().upper())
 
-        def operate(script):
-            done = harness.run(["bash", "-ec", script], cwd=run.dir, env=os.environ | ENV)
-            self.assertEqual(done.returncode, 0, done.stderr)
-
-        operate(guide.blocks("sh", recipe)[0])
+        self.shell(guide.blocks("sh", recipe)[0], run.dir, ENV)
         os.rename(run.path("state"), run.path("trunk"))
         run.edit(guide.blocks("yaml", recipe)[0])
         run.edit("{data: {seq_len: 64, text: books.txt}, train: {tokens: 4k}}")
-        operate("dilococtl fork trunk --at best --restart-schedule --config run.yaml")
+        fork = "dilococtl fork trunk --at best --restart-schedule --config run.yaml"
+        self.shell(fork, run.dir, ENV)
         run.start_coordinator()
         run.start_site(0)
         run.finish()

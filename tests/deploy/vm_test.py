@@ -92,7 +92,7 @@ class Machine(Case):
         processes = self.show("MainPID")
         # Both daemons ignore SIGHUP.
         self.guest.run(f"systemctl kill --kill-whom=main -s HUP {UNITS}")
-        self.assert_trains_from(len(self.guest.journal()), "synchronised round=")
+        self.assert_trains_from(len(self.guest.journal()), "inner step")
         self.assertEqual(self.show("MainPID"), processes)
         self.assertEqual(self.show("NRestarts"), ["1"] * 2)
 

@@ -4,6 +4,7 @@ qemu-user keeps this machine's memory order, so it cannot show a missing barrier
 """
 
 import json
+import os
 import platform
 import re
 import shutil
@@ -19,6 +20,21 @@ import first_run  # support has put tests/e2e on the path.
 PAGE = 65536  # A GH200's kernel has pages of this size.
 QEMU = ["qemu-aarch64", "-cpu", "neoverse-n1", "-L", SYSROOT]
 RECOMPUTED = "again gives the published digests"
+NEOVERSE_N1 = """\
+Features\t: fp asimd
+CPU implementer\t: 0x41
+CPU architecture: 8
+CPU variant\t: 0x4
+CPU part\t: 0xd0c
+CPU revision\t: 1
+"""
+
+
+def describe_emulated_cpus() -> None:
+    """qemu 7.2 would show the host's /proc/cpuinfo, on which LibTorch's cpuinfo can crash."""
+    entries = (f"processor\t: {n}\n{NEOVERSE_N1}\n" for n in range(os.cpu_count()))
+    (SYSROOT / "proc").mkdir(exist_ok=True)
+    (SYSROOT / "proc/cpuinfo").write_text("".join(entries))
 
 
 def on_arm(program: str | Path, *arguments: str | Path, page: int = PAGE) -> list[str | Path]:
@@ -118,7 +134,12 @@ class Arm(Case):
         sh("diff", "-r", self.dir / "x86", self.dir / "arm")
 
     def test_segments_suit_large_pages_also_after_patchelf(self):
-        patched = shutil.copy(ARM / "bin/dilococtl", self.dir)
+        # As in a package, the compiler's libstdc++ lies beside the program. Debian's is too old.
+        for directory in ("bin", "lib/diloco"):
+            (self.dir / directory).mkdir(parents=True)
+        runtime = sh("aarch64-conda-linux-gnu-g++", "-print-file-name=libstdc++.so.6")
+        shutil.copy(runtime, self.dir / "lib/diloco")
+        patched = shutil.copy(ARM / "bin/dilococtl", self.dir / "bin")
         sh("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib/diloco", patched)
         sh(*QEMU, "-p", str(PAGE), patched, "--version")
         libraries = [*TORCH.glob("torch/lib/*.so*"), *ARROW.glob("lib/lib*.so.*")]
@@ -133,4 +154,5 @@ if __name__ == "__main__":
         skip_file("this test compares aarch64 with an x86-64 host")
     need_debian("patchelf", "qemu-user")
     build()
+    describe_emulated_cpus()
     harness.main()
